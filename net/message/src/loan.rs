@@ -13,12 +13,15 @@ use std::sync::{Mutex, MutexGuard, atomic::AtomicPtr, atomic::Ordering};
 #[cfg(loom)]
 use loom::sync::{Mutex, MutexGuard, atomic::AtomicPtr, atomic::Ordering};
 
+/// A value that may be lent.
+pub type Lent = dyn Any + Send;
+
 /// A cell through which one thread lends its state to others.
 #[derive(Default)]
 #[repr(align(128))]
 pub struct Loan {
     /// A pointer into the stack frame of `lend` while that runs, and otherwise null.
-    offer: AtomicPtr<NonNull<dyn Any>>,
+    offer: AtomicPtr<NonNull<Lent>>,
     borrower: Mutex<()>,
 }
 
@@ -26,10 +29,9 @@ impl Loan {
     /// Offers `value` while `wait` runs, and returns when nobody uses it any more.
     ///
     /// # Safety
-    /// Only one thread calls this, and not within `wait`. Whatever borrowers do with the value must be sound on their
-    /// threads.
+    /// Only one thread calls this, and not within `wait`.
     #[inline]
-    pub unsafe fn lend<R>(&self, value: &mut dyn Any, wait: impl FnOnce() -> R) -> R {
+    pub unsafe fn lend<R>(&self, value: &mut Lent, wait: impl FnOnce() -> R) -> R {
         let mut value = NonNull::from(value);
         self.offer.store(&raw mut value, Ordering::Release);
         let _withdrawal = Withdrawal(self);
@@ -38,7 +40,7 @@ impl Loan {
 
     /// Returns None if the value is not on offer, or another thread has it.
     #[inline]
-    pub fn try_borrow(&self) -> Option<Borrowed<'_, dyn Any>> {
+    pub fn try_borrow(&self) -> Option<Borrowed<'_, Lent>> {
         NonNull::new(self.offer.load(Ordering::Relaxed))?;
         let lock = self.borrower.try_lock().ok()?;
         let offer = NonNull::new(self.offer.load(Ordering::Acquire))?;
@@ -137,7 +139,7 @@ mod loom_tests {
             let other = Arc::clone(&line);
             let other = thread::spawn(move || send(&other, checks_again));
             let wait = || send(&line, checks_again) | other.join().unwrap();
-            // SAFETY: only this thread lends, and the lent integer may be used on any thread.
+            // SAFETY: only this thread lends.
             let is_woken = unsafe { line.loan.lend(&mut lane, wait) };
             assert!(is_woken || lane.into_inner() == 2, "a message is left");
         });
@@ -162,7 +164,7 @@ mod loom_tests {
             let guest = thread::spawn(move || send(&other, true));
             for _ in 0..2 {
                 line.doze.prepare_sleep();
-                // SAFETY: only this thread lends, and the lent integer may be used on any thread.
+                // SAFETY: only this thread lends.
                 unsafe { line.loan.lend(&mut lane, thread::yield_now) };
                 line.doze.awake();
                 read_messages(&lane, &line);

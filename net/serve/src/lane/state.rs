@@ -4,7 +4,6 @@
 //! Only the thread that currently runs a lane, its owner or a guest, touches its entries. `Store` is not `Sync`, its
 //! functions are never `async`, and no borrow of a lane lives across an `.await`.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -21,6 +20,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_locks::Locks;
 use ringlane_memory::{Credit, Throttle};
 use ringlane_message::gather::Gathers;
+use ringlane_message::loan::Lent;
 use ringlane_message::mailer::Mailer;
 use ringlane_message::parcel::Parcel;
 use ringlane_message::relays::Taken;
@@ -196,7 +196,7 @@ pub(crate) struct LaneExchange {
     pub is_half_run: bool,
     pub command_time: CommandTime,
     /// Returns the state of another, sleeping lane that this thread has borrowed, if a script may use its store now.
-    pub open_lent_lane: fn(&mut dyn Any) -> Option<&mut LaneState>,
+    pub open_lent_lane: fn(&mut Lent) -> Option<&mut LaneState>,
 }
 
 /// The commands that take more than one step, and the slots that they hold.
@@ -205,7 +205,7 @@ pub(crate) struct LaneTasks {
     pub deferred: Deferred,
     pub returned_transactions: ReturnedTransactions,
     /// Slots held by other commands, as scripts see them.
-    slot_access: Rc<LaneSlotAccess>,
+    pub(super) slot_access: Rc<LaneSlotAccess>,
     pub coordinators: Coordinators,
     pub bulk_commands: BulkCommands,
     /// Commands that are offloaded because they would block the lane for too long.

@@ -37,7 +37,7 @@ const UPKEEP_SHARES: usize = 250;
 /// parks forever despite runnable tasks if a preemption is due before it has run any task. That would happen if the
 /// process or its core were paused for longer than the interval (`docs/decisions/lane-sleep.md`).
 const PREEMPTION: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-/// The sizes of the executor's own rings, which carry only control traffic.
+/// The sizes of the executor's own rings. They are small, because its reactor is never polled.
 const EXECUTOR_RING_DEPTH: usize = 16;
 const EXECUTOR_IO_BYTES: usize = 64 << 10;
 

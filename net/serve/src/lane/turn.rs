@@ -19,6 +19,7 @@ mod harness;
 pub mod in_memory;
 mod inbox;
 mod invalidations;
+mod lent;
 mod links;
 mod long_values;
 mod memcached;

@@ -6,7 +6,6 @@
 //! guest:  post a block ─▶ find the lane asleep ─▶ borrow it ─▶ run its turn ─▶ let it sleep on, or wake it
 //! ```
 
-use std::any::Any;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -14,9 +13,11 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_io::clock;
 use ringlane_io::ring::Ring;
+use ringlane_message::loan::Lent;
 use ringlane_store::thread_allocated;
 
 use super::Lane;
+use super::lent::LentLane;
 use crate::disk::adapter as disk;
 use crate::lane::state::LaneState;
 use crate::shared::state::Shared;
@@ -106,9 +107,8 @@ impl Lane {
         let (mut ring, shared) =
             self.ring.0.take().zip(self.guests.shared.take()).expect("it is not lent");
         let loan = &shared.lines[self.state.lane.index()].loan;
-        // SAFETY: all clones of the lane's `Rc`s are within it. Guests have no ring, run no script, and leave the
-        // buffers of pending sends alone.
-        let result = unsafe { loan.lend(self, || wait(&mut ring)) };
+        // SAFETY: only the lane's own thread has its ring, and so gets here.
+        let result = unsafe { loan.lend(LentLane::of(self), || wait(&mut ring)) };
         (self.ring.0, self.guests.shared) = (Some(ring), Some(shared));
         result
     }
@@ -174,9 +174,8 @@ impl Lane {
 
     fn visit(&mut self, shared: &Shared, lane: LaneId) -> Result<(), Refusal> {
         let borrowed = shared.lines[lane.index()].loan.try_borrow();
-        let mut host = borrowed
-            .and_then(|it| it.filter_map(<dyn Any>::downcast_mut::<Self>))
-            .ok_or(Refusal::NotLent)?;
+        let mut host =
+            borrowed.and_then(|it| it.filter_map(LentLane::open)).ok_or(Refusal::NotLent)?;
         if self.state.light_load.is_by_load()
             && (std::mem::take(&mut host.guests.was_expensive)
                 || self.clock.wall_us() > VISITS_US_MAX)
@@ -250,8 +249,8 @@ impl Lane {
 
     /// Returns the state of a sleeping lane if a script on another lane may use its store directly. The lane must have
     /// run all its blocks, so that the script overtakes none.
-    pub(super) fn open_for_script(lane: &mut dyn Any) -> Option<&mut LaneState> {
-        let lane = lane.downcast_mut::<Self>()?;
+    pub(super) fn open_for_script(lane: &mut Lent) -> Option<&mut LaneState> {
+        let lane = LentLane::open(lane)?;
         (lane.admits_guest() && lane.has_run_all_blocks()).then_some(&mut lane.state)
     }
 }
