@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `ring` | requests to the kernel and their completions, over `io_uring` or epoll; start here |
 //! | `listeners`, `socket`, `address` | listening sockets, connected ones with their TLS state, and their ends |
-//! | `reply_buffer` | encoded replies on their way to a socket |
+//! | `reply_buffer`, `short_copy` | encoded replies on their way to a socket, and cheap copies of a few bytes |
 //! | `shortcut` | short requests and replies of other threads, which bypass their sockets |
 //! | `clock` | the tick counter, the wall clock and the steady clock |
 //!
@@ -16,5 +16,6 @@ pub mod clock;
 pub mod listeners;
 pub mod reply_buffer;
 pub mod ring;
+pub mod short_copy;
 pub mod shortcut;
 pub mod socket;

@@ -3,6 +3,8 @@
 
 use bytes::Bytes;
 
+use crate::short_copy::Room;
+
 /// The size of the pieces into which a long reply is split. A slow reader's pending output is counted in pieces.
 pub const PIECE_BYTES: usize = 64 << 10;
 
@@ -150,13 +152,28 @@ impl ReplyBuffer {
     #[inline]
     pub fn append(&mut self, other: &Self, stretch: Stretch) {
         let base = self.bytes.len();
-        let bytes = &other.bytes[stretch.from.bytes..stretch.to.bytes];
-        if base >= DOUBLING_BYTES_MAX && bytes.len() > self.bytes.capacity() - base {
-            self.bytes.reserve_exact(bytes.len() + base / GROWTH_PART);
-        }
-        self.bytes.extend_from_slice(bytes);
+        self.append_bytes(other.plain(stretch));
         if stretch.from.blobs != stretch.to.blobs {
             self.append_blobs(other, stretch, base);
+        }
+    }
+
+    #[inline(always)]
+    pub fn append_bytes(&mut self, bytes: &[u8]) {
+        if bytes.len() > self.bytes.capacity() - self.bytes.len() {
+            self.grow(bytes.len());
+        }
+        let mut room = Room::new(&mut self.bytes, bytes.len());
+        room.put(bytes);
+        room.finish();
+    }
+
+    #[cold]
+    fn grow(&mut self, added_bytes: usize) {
+        if self.bytes.len() >= DOUBLING_BYTES_MAX {
+            self.bytes.reserve_exact(added_bytes + self.bytes.len() / GROWTH_PART);
+        } else {
+            self.bytes.reserve(added_bytes);
         }
     }
 

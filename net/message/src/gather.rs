@@ -130,6 +130,7 @@ pub struct Gather<L> {
 
 impl<L> Gather<L> {
     /// Stores the reply to one part.
+    #[inline]
     pub fn add_reply(&mut self, part: u32, reply: &ReplyBuffer, stretch: Stretch) {
         match &mut self.kind {
             Kind::Replies { replies, stretches, .. } => {

@@ -13,7 +13,7 @@ use ringlane_hooks::threshold::Threshold;
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::ReplyBuffer;
 
-use crate::block::{self, Block, OpenBlock};
+use crate::block::{Block, Header, OpenBlock, Record, Words};
 use crate::lane_message::LaneMessage;
 use crate::mailbox::{Receiver, Sender};
 use crate::notes::{NOTES_PER_MESSAGE_MAX, Note};
@@ -303,14 +303,38 @@ impl Mailer {
         }
     }
 
+    /// Like `forward`, for one of many simple requests that share a header. Commands must be ordered, and `to` must be a lane
+    /// of this node.
+    #[inline(always)]
+    pub fn forward_record<'a>(
+        &mut self,
+        to: LaneId,
+        header: &Header,
+        record: Record,
+        words: Words<impl Iterator<Item = &'a [u8]>>,
+    ) {
+        debug_assert!(self.is_ordered && self.is_local(to));
+        self.records(to, false, header).add_request(record, words);
+        self.count_request(to);
+    }
+
+    #[inline(always)]
+    pub fn is_local(&self, lane: LaneId) -> bool {
+        lane.index() < self.lanes
+    }
+
     #[inline(always)]
     fn add_record(&mut self, to: LaneId, request: &Request, name: &[u8], args: &[&[u8]]) -> bool {
-        let is_record = to.index() < self.lanes && block::fits_record(request, args);
-        if is_record {
-            self.records(to, self.skips_order(to, request)).add_request(request, name, args);
+        if self.is_local(to)
+            && let Some(header) = Header::of_request(request, args.len())
+            && let Some(record) = Record::of(request)
+            && let Some(words) = Words::new(std::iter::once(name).chain(args.iter().copied()))
+        {
+            self.records(to, self.skips_order(to, request), &header).add_request(record, words);
             self.count_request(to);
+            return true;
         }
-        is_record
+        false
     }
 
     #[inline(always)]
@@ -344,14 +368,29 @@ impl Mailer {
         self.requests_sent += u64::from(to != self.me);
     }
 
-    /// Returns the open block for the next answer to a lane of this node.
+    /// Returns the open block for the next answer to a lane of this node, under this header.
     #[inline(always)]
-    pub fn answers_for(&mut self, to: LaneId) -> &mut OpenBlock {
-        self.records(to, to == self.me)
+    pub fn answers_for(&mut self, to: LaneId, header: &Header) -> &mut OpenBlock {
+        self.records(to, to == self.me, header)
+    }
+
+    /// Returns the open block for the next record under this header.
+    #[inline(always)]
+    fn records(&mut self, to: LaneId, skips_order: bool, header: &Header) -> &mut OpenBlock {
+        let pending = self.pending_for(to, skips_order);
+        if pending.parcel.is_some() || !pending.open.continues(header) {
+            return self.begin_records(to, skips_order, header);
+        }
+        &mut self.pending_for(to, skips_order).open
     }
 
     #[inline(always)]
-    fn records(&mut self, to: LaneId, skips_order: bool) -> &mut OpenBlock {
+    fn pending_for(&mut self, to: LaneId, skips_order: bool) -> &mut Pending {
+        if skips_order { &mut self.own } else { &mut self.pending[to.index()] }
+    }
+
+    #[inline(never)]
+    fn begin_records(&mut self, to: LaneId, skips_order: bool, header: &Header) -> &mut OpenBlock {
         let pending = if skips_order {
             &mut self.own
         } else {
@@ -362,6 +401,7 @@ impl Mailer {
         if block.lacks_buffer() {
             block.give_buffer(fresh_buffer(&mut self.buffers));
         }
+        block.begin_records(header);
         block
     }
 

@@ -402,8 +402,12 @@ impl Parcel {
         self.words(request).take(slow::ARGS_MAX).collect()
     }
 
+    /// Returns the name and the arguments.
     #[inline]
-    fn words<'a>(&'a self, request: &Request) -> impl Iterator<Item = &'a [u8]> {
+    pub fn words<'a>(
+        &'a self,
+        request: &Request,
+    ) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
         let Range { start, end } = request.args.0 as usize..request.args.1 as usize;
         let args = self.args[start..end].iter().map(|place| match *place {
             ArgumentAt::Bytes(start, end) => &self.bytes[start as usize..end as usize],

@@ -65,7 +65,8 @@ pub fn messages_of(mut block: Block) -> VecDeque<LaneMessage> {
                 LaneMessage::Requests(parcel)
             }
             Next::Answer => {
-                let (return_to, stretch) = block.read_answer(&mut cursor);
+                let (number, stretch) = block.take_answer(&mut cursor).expect("it was found");
+                let return_to = cursor.header().return_to(number);
                 parcel.replies.append(block.replies(), stretch);
                 parcel.answers.push((return_to, parcel.replies.whole()));
                 LaneMessage::Answers(parcel)

@@ -68,7 +68,15 @@ fn add_answer(
         out.append(&parcel.replies, parcel.replies.whole());
         random.u8(..8) > 0
     };
-    open.add_answer(request.return_to, write).then_some(LaneMessage::Answers(parcel))
+    begin_records(open, &Header::of_request(request, 1).unwrap().of_answers());
+    open.add_answer(Record::of(request).unwrap().number, write)
+        .then_some(LaneMessage::Answers(parcel))
+}
+
+fn begin_records(open: &mut OpenBlock, header: &Header) {
+    if !open.continues(header) {
+        open.begin_records(header);
+    }
 }
 
 #[test]
@@ -87,8 +95,10 @@ fn a_block_returns_everything_in_the_order_in_which_it_was_added() {
                 _ => {
                     let word = vec![random.u8(..4); [0, 1, 300][random.usize(..3)]];
                     let args = &[&word[..]; 11][..random.usize(1..=11)];
-                    assert!(fits_record(&request, args));
-                    open.add_request(&request, request.name, args);
+                    begin_records(&mut open, &Header::of_request(&request, args.len()).unwrap());
+                    let words = Words::new([*request.name].into_iter().chain(args.iter().copied()))
+                        .unwrap();
+                    open.add_request(Record::of(&request).unwrap(), words);
                     keys.extend(request.routed.map(|key| (key.slot, key.hash)));
                     let mut parcel = Box::<Parcel>::default();
                     parcel.push(request, args, &[]);
@@ -105,10 +115,11 @@ fn a_block_returns_everything_in_the_order_in_which_it_was_added() {
 }
 
 #[test]
-fn an_oversized_argument_does_not_fit_a_record() {
-    let request = random_request(&mut fastrand::Rng::with_seed(1));
-    let long = vec![0; 1 << 16];
-    assert!(fits_record(&request, &[&long[1..]]) && !fits_record(&request, &[&long]));
+fn oversized_arguments_do_not_fit_a_record() {
+    let long = vec![0; (1 << 16) - 7];
+    let fits = |words: &[&[u8]]| Words::new(words.iter().copied()).is_some();
+    assert!(fits(&[b"GET", &long[1..]]));
+    assert!(!fits(&[b"GET", &long]) && !fits(&[b"GET", &long[2..], b""]));
 }
 
 #[test]

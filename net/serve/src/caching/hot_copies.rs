@@ -45,11 +45,16 @@ pub struct Sampler {
 }
 
 impl Sampler {
+    /// Counts a forwarded read, unless it is to be sampled.
+    #[inline(always)]
+    pub fn skips_read(&mut self) -> bool {
+        self.reads_to_skip.checked_sub(1).map(|left| self.reads_to_skip = left).is_some()
+    }
+
     /// Counts a forwarded read.
     #[inline]
     pub fn has_become_hot(&mut self, key: &Key<'_>) -> bool {
-        if let Some(left) = self.reads_to_skip.checked_sub(1) {
-            self.reads_to_skip = left;
+        if self.skips_read() {
             return false;
         }
         // A fixed distance could fall into step with a client's loop.

@@ -38,6 +38,11 @@ pub struct SharedReads {
 }
 
 impl SharedReads {
+    #[inline(always)]
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
     pub fn add(&mut self, key: &Key<'_>) {
         if self.keys.len() < KEYS_MAX
             && self.keys.find(key.hash.0, |it| it.key.hash == key.hash).is_none()

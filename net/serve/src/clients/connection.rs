@@ -676,9 +676,11 @@ impl Connection {
         self.import_window = self.import_window.min(fitting);
     }
 
+    /// Notes that a few replies have come from other lanes, the last of this length.
     #[inline]
-    pub fn note_reply(&mut self, bytes: usize) {
-        (self.reply_bytes, self.import_window) = (bytes, self.import_window.saturating_add(1));
+    pub fn note_replies(&mut self, count: usize, last_bytes: usize) {
+        self.reply_bytes = last_bytes;
+        self.import_window = self.import_window.saturating_add(count as u16);
     }
 
     /// Whether nothing ties the connection to its lane.
@@ -978,12 +980,12 @@ mod tests {
         for (reply_bytes, window) in
             [(UNASKED_BYTES_MAX / 100, 100), (UNASKED_BYTES_MAX, PLACES_MIN)]
         {
-            connection.note_reply(reply_bytes);
+            connection.note_replies(1, reply_bytes);
             assert_eq!(connection.window(), window);
         }
         connection.note_import(IMPORT_BYTES_MAX);
         assert_eq!(connection.window(), 1);
-        connection.note_reply(1);
+        connection.note_replies(1, 1);
         assert_eq!(connection.window(), 2);
         connection.forwarded = FORWARDED_BYTES_MAX;
         assert_eq!(connection.window(), 1);

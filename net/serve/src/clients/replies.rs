@@ -8,20 +8,60 @@ use ringlane_message::exec_options::CommandNumber;
 use ringlane_session::DataUse;
 use ringlane_tracking::Unsent;
 
+/// Copying a reply of up to this length a second time costs less than a mispredicted branch.
+const SHORT_REPLY_BYTES_MAX: usize = 256;
+
 /// An entry in the queue of replies that could not be written to the output at once. Such an entry is called a place.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum LateReply {
     /// The reply is outstanding from another lane.
     Waiting,
-    /// The reply is in `held`.
-    Held(Stretch),
+    /// The reply is in `held`, at this offset and with this length.
+    Held(usize, u32),
+    /// The same for a reply with large values, or one whose length does not fit.
+    HeldLong(Box<Stretch>),
     /// The reply is outstanding, and will be discarded because of `CLIENT REPLY`.
     Muted,
     /// The header, in `held`, of an array whose elements are written one by one. It is released together with the given
     /// number of following places, so that no push can separate them.
-    GroupHead(Stretch, usize),
+    GroupHead(Box<Stretch>, u32),
     /// The end of a reply that invalidations may have to follow.
     Boundary,
+}
+
+// A deep pipeline has thousands of places, which should stay in the processor's cache.
+const _: () = assert!(size_of::<LateReply>() == 16);
+
+impl LateReply {
+    /// Returns the place for what has been written to `held` since `from`.
+    #[inline(always)]
+    fn held_since(from: Mark, held: &ReplyBuffer) -> Self {
+        let to = held.mark();
+        match u32::try_from(to.bytes_before() - from.bytes_before()) {
+            Ok(length) if from.blobs_before() == to.blobs_before() => {
+                Self::Held(from.bytes_before(), length)
+            }
+            Ok(_) | Err(_) => Self::HeldLong(Box::new(Stretch { from, to })),
+        }
+    }
+
+    /// Returns its range in `held`, if it has one.
+    #[inline(always)]
+    fn stretch(&self) -> Option<Stretch> {
+        match self {
+            Self::Held(at, length) => {
+                let from = Mark::default().after(*at);
+                Some(Stretch { from, to: from.after(*length as usize) })
+            }
+            Self::HeldLong(stretch) | Self::GroupHead(stretch, _) => Some(**stretch),
+            Self::Waiting | Self::Muted | Self::Boundary => None,
+        }
+    }
+
+    #[inline(always)]
+    fn is_owed(&self) -> bool {
+        matches!(self, Self::Waiting | Self::Muted)
+    }
 }
 
 /// Replies that have not been handed to the kernel.
@@ -100,8 +140,7 @@ impl Replies {
         if self.places.is_empty() {
             self.newest = from;
         } else {
-            let to = self.held.mark();
-            self.places.push_back(LateReply::Held(Stretch { from, to }));
+            self.places.push_back(LateReply::held_since(from, &self.held));
         }
     }
 
@@ -139,7 +178,7 @@ impl Replies {
         }
         let from = self.held.mark();
         self.held.append(message, message.whole());
-        let place = LateReply::Held(Stretch { from, to: self.held.mark() });
+        let place = LateReply::held_since(from, &self.held);
         self.behind_group.as_mut().unwrap_or(&mut self.places).push_back(place);
     }
 
@@ -147,8 +186,9 @@ impl Replies {
     pub fn release_pushes(&mut self, blocked: u32) {
         if blocked == self.first_place {
             self.places.retain(|place| {
-                let LateReply::Held(stretch) = place else { return true };
-                self.output.append(&self.held, *stretch);
+                let is_push = !matches!(place, LateReply::GroupHead(..));
+                let Some(stretch) = place.stretch().filter(|_| is_push) else { return true };
+                self.output.append(&self.held, stretch);
                 false
             });
         }
@@ -164,10 +204,7 @@ impl Replies {
     pub fn newest_len(&self) -> usize {
         match self.places.back() {
             None => self.output.len_since(self.newest),
-            Some(LateReply::Held(stretch) | LateReply::GroupHead(stretch, _)) => {
-                self.held.len_of(*stretch)
-            }
-            Some(LateReply::Waiting | LateReply::Muted | LateReply::Boundary) => 0,
+            Some(place) => place.stretch().map_or(0, |it| self.held.len_of(it)),
         }
     }
 
@@ -175,7 +212,7 @@ impl Replies {
     #[inline]
     pub fn is_owed(&self, sequence: u32) -> bool {
         let place = self.places.get(sequence.wrapping_sub(self.first_place) as usize);
-        matches!(place, Some(LateReply::Waiting | LateReply::Muted))
+        place.is_some_and(LateReply::is_owed)
     }
 
     /// Whether no reply or message is queued behind this outstanding one.
@@ -200,7 +237,7 @@ impl Replies {
 
     /// The sequence number of the first reply that has yet to come.
     pub fn next_owed(&self) -> u32 {
-        let is_written = |it: &&LateReply| !matches!(it, LateReply::Waiting | LateReply::Muted);
+        let is_written = |it: &&LateReply| !it.is_owed();
         self.first_place.wrapping_add(self.places.iter().take_while(is_written).count() as u32)
     }
 
@@ -240,9 +277,7 @@ impl Replies {
         let wanted = match self.places.get(index) {
             Some(LateReply::Waiting) => true,
             Some(LateReply::Muted) => false,
-            Some(LateReply::Held(_) | LateReply::GroupHead(..) | LateReply::Boundary) | None => {
-                panic!("a reply came for a place that waits for none")
-            }
+            Some(_) | None => panic!("a reply came for a place that waits for none"),
         };
         self.note_filled(sequence);
         if index > 0 {
@@ -250,7 +285,7 @@ impl Replies {
             if wanted {
                 self.held.append(reply, stretch);
             }
-            self.places[index] = LateReply::Held(Stretch { from, to: self.held.mark() });
+            self.places[index] = LateReply::held_since(from, &self.held);
             if matches!(self.places.front(), Some(LateReply::GroupHead(..))) {
                 self.newest = self.output.mark();
                 self.flush_finished();
@@ -266,19 +301,53 @@ impl Replies {
         self.flush_finished();
     }
 
+    /// Like `fill_place`, for several replies of a block that has no large values. Returns their number and the length of the last.
+    ///
+    /// The replies of several lanes interleave at random, so it cannot be predicted which of them lead the queue. Short ones
+    /// are therefore all held first, and then moved to the output together.
+    #[inline(always)]
+    pub fn fill_places(
+        &mut self,
+        replies: &ReplyBuffer,
+        answers: impl Iterator<Item = (u32, Stretch)>,
+    ) -> (usize, usize) {
+        let (mut count, mut last_bytes) = (0, 0);
+        for (sequence, stretch) in answers {
+            let (index, reply) =
+                (sequence.wrapping_sub(self.first_place) as usize, replies.plain(stretch));
+            (count, last_bytes) = (count + 1, reply.len());
+            let may_lead = self.held.bytes.is_empty() || last_bytes > SHORT_REPLY_BYTES_MAX;
+            match self.places.get_mut(index) {
+                Some(place @ LateReply::Waiting) if index >= usize::from(may_lead) => {
+                    // A record's length has 32 bits.
+                    *place = LateReply::Held(self.held.bytes.len(), reply.len() as u32);
+                    self.held.append_bytes(reply);
+                    self.note_filled(sequence);
+                }
+                Some(_) | None => self.fill_place(sequence, replies, stretch),
+            }
+        }
+        if self.places.front().is_some_and(|it| !it.is_owed()) {
+            self.newest = self.output.mark();
+            self.flush_finished();
+        }
+        (count, last_bytes)
+    }
+
     /// Moves the finished replies at the front of the queue to the output.
     fn flush_finished(&mut self) {
         while let Some(place) = self.places.front() {
-            let stretch = match *place {
-                LateReply::Held(stretch) => stretch,
-                LateReply::GroupHead(stretch, following) if self.are_held(following) => stretch,
-                LateReply::GroupHead(..) | LateReply::Waiting | LateReply::Muted => break,
-                LateReply::Boundary => {
-                    self.note_boundary();
-                    Stretch { from: Mark::default(), to: Mark::default() }
+            match place {
+                LateReply::Held(at, length) => {
+                    self.output.append_bytes(&self.held.bytes[*at..][..*length as usize]);
                 }
-            };
-            self.output.append(&self.held, stretch);
+                LateReply::HeldLong(stretch) => self.output.append(&self.held, **stretch),
+                LateReply::GroupHead(stretch, following) if self.are_held(*following) => {
+                    self.output.append(&self.held, **stretch);
+                }
+                LateReply::GroupHead(..) | LateReply::Waiting | LateReply::Muted => break,
+                LateReply::Boundary => self.note_boundary(),
+            }
             self.places.pop_front();
             self.first_place = self.first_place.wrapping_add(1);
         }
@@ -314,11 +383,8 @@ impl Replies {
     }
 
     /// Whether the `following` places after the first all have their replies.
-    fn are_held(&self, following: usize) -> bool {
-        self.places.range(1..=following).all(|place| match place {
-            LateReply::Held(_) | LateReply::GroupHead(..) | LateReply::Boundary => true,
-            LateReply::Waiting | LateReply::Muted => false,
-        })
+    fn are_held(&self, following: u32) -> bool {
+        !self.places.range(1..=following as usize).any(LateReply::is_owed)
     }
 
     /// Sets aside the places after the reserved place `sequence`, so that the elements of its reply can be written
@@ -345,7 +411,7 @@ impl Replies {
         }
         let stretch = Stretch { from, to: self.held.mark() };
         self.note_filled(sequence);
-        self.places[index] = LateReply::GroupHead(stretch, following);
+        self.places[index] = LateReply::GroupHead(Box::new(stretch), following as u32);
         self.places.extend(self.behind_group.take().into_iter().flatten());
         self.muted = false;
         if index == 0 {

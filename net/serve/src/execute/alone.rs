@@ -4,28 +4,17 @@
 use std::sync::Arc;
 
 use ringlane_base::LaneId;
-use ringlane_cluster_copies::Level;
 use ringlane_command::caching::Job;
 use ringlane_command::{Args, CommandError, Flags, Merge};
 use ringlane_io::clock;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_session::reply::RespReply;
-use ringlane_store::{ClassUses, Store};
+use ringlane_store::ClassUses;
 
 use crate::caching::jobs::announcement;
-use crate::caching::policy::writes_through;
 use crate::execute::rights::user_of_job;
 use crate::lane::state::LaneState;
 use crate::shared::region_reply;
-
-/// Whether a request runs separately from its parcel, because its reply may be delayed.
-#[inline]
-pub fn leaves_parcel(store: &Store, request: &Request, args: Args<'_>) -> bool {
-    request.spec.merge == Merge::SpreadJoin
-        || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB | Flags::LONG_POLL)
-        || request.level != Level::Async
-        || writes_through(store.classes(), request.spec, args, request.database)
-}
 
 /// Runs a request separately from its parcel. `left_ms` is its remaining timeout, if it has already waited elsewhere.
 #[inline(never)]

@@ -11,6 +11,7 @@ use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_resp::{Arg, ProtocolError};
 use ringlane_store::Asked;
 
+use crate::caching::policy::is_plain_read;
 use crate::execute::call::Target;
 
 /// The maximum number of commands that are planned before the first of them runs.
@@ -29,9 +30,17 @@ const KEPT_ARGS_MAX: usize = 16 << 10;
 /// The maximum number of consecutive calls of one command that are timed together. Reading the clock costs a tenth of a
 /// GET.
 pub(super) const TIMED_GROUP_MAX: usize = 8;
+/// The same for forwarded GETs and keys of an MGET. Their time has a low bound, so even this many stay within a batch's time budget.
+pub(super) const TIMED_READS_MAX: usize = 32;
 
 /// The maximum number of keys that are prefetched per batch. More would evict each other from the CPU cache.
 const PREFETCHED_KEYS_MAX: usize = 4 * BATCH_COMMANDS_MAX;
+
+/// Returns how many consecutive forwarded calls of a command may be timed together.
+#[inline(always)]
+pub(super) fn timed_group_max(spec: &CommandSpec) -> usize {
+    if is_plain_read(spec) { TIMED_READS_MAX } else { TIMED_GROUP_MAX }
+}
 
 /// The buffer that holds a command's bytes until it has run.
 pub enum InputBytes {
@@ -188,6 +197,19 @@ impl Batch {
         room.hold(args, &input[command.start as usize..], &[])
     }
 
+    /// Like `small_arguments`, without a buffer.
+    #[inline(always)]
+    pub(super) fn small_words<'a>(
+        &'a self,
+        input: &'a [u8],
+        command: &Planned,
+    ) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
+        let input = &input[command.start as usize..];
+        self.args[command.args.0 as usize..command.args.1 as usize]
+            .iter()
+            .map(move |arg| arg.resolve(input, &[]))
+    }
+
     /// Returns the first few arguments of a command whose other arguments are not needed before it runs.
     pub fn first_arguments<'a, 'r>(
         &'a self,
@@ -270,7 +292,7 @@ impl<'a> ArgumentBuffer<'a> {
     #[inline(always)]
     fn hold(&mut self, args: &[Arg], input: &'a [u8], blobs: &'a [Bytes]) -> &[&'a [u8]] {
         if args.len() > FEW_ARGS {
-            return self.hold_many(args, input, blobs);
+            return self.collect_many(args.iter().map(|arg| arg.resolve(input, blobs)));
         }
         for (place, arg) in self.few.iter_mut().zip(args) {
             *place = arg.resolve(input, blobs);
@@ -278,10 +300,21 @@ impl<'a> ArgumentBuffer<'a> {
         &self.few[..args.len()]
     }
 
+    /// Replaces the contents with these words.
+    #[inline(always)]
+    pub(super) fn collect(&mut self, words: impl Iterator<Item = &'a [u8]> + Clone) -> &[&'a [u8]] {
+        let mut count = 0;
+        for word in words.clone() {
+            let Some(place) = self.few.get_mut(count) else { return self.collect_many(words) };
+            (*place, count) = (word, count + 1);
+        }
+        &self.few[..count]
+    }
+
     #[inline(never)]
-    fn hold_many(&mut self, args: &[Arg], input: &'a [u8], blobs: &'a [Bytes]) -> &[&'a [u8]] {
+    fn collect_many(&mut self, words: impl Iterator<Item = &'a [u8]>) -> &[&'a [u8]] {
         self.many.clear();
-        self.many.extend(args.iter().map(|arg| arg.resolve(input, blobs)));
+        self.many.extend(words);
         &self.many
     }
 }

@@ -26,9 +26,9 @@ use crate::cold::fetches::{Fetcher, Fetches};
 use crate::cold::queues::{First, Queued};
 use crate::cold::replies::parts_exceed;
 use crate::cold::writers::{Write, Writers};
-use crate::execute::alone::leaves_parcel;
 use crate::execute::call::{Admission, Call, Dispatched, Stop};
 use crate::execute::dispatch::depth_of;
+use crate::execute::obstacles::Candidate;
 use crate::execute::overtaking::has_several_slots;
 use crate::lane::state::{LaneState, LaneTasks};
 use crate::nodes::work::{self, Work};
@@ -63,7 +63,7 @@ fn enqueue(
     let runs_script = request.spec.runs_script();
     if owner::may_defer(state, id.from, request)
         && (owner::is_repeatable(request.spec) || runs_script)
-        && !leaves_parcel(&state.store, request, args)
+        && !Candidate::of(request, args).has_delayed_reply(state.store.classes())
     {
         let mut bytes =
             request.reading(args, state.config.handler_limits).cold_bytes(&mut state.store);

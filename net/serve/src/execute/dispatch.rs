@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ringlane_base::{ClientId, LaneId, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{
-    Args, CommandError, CommandSpec, Flags, FormedKeys, HandlerLimits, Keys, Merge, RoutedKey, Run,
+    Args, CommandError, CommandSpec, Flags, FormedKeys, HandlerLimits, Keys, Merge, Run,
     ServeCommand, Waiting,
 };
 use ringlane_io::clock;
@@ -22,25 +22,24 @@ use ringlane_resp::ProtocolError;
 use ringlane_session::relayed_session::restore_sender;
 use ringlane_session::reply::RespReply;
 use ringlane_session::{ReplyMode, Session};
-use ringlane_store::{ClassUses, KEY_BYTES_MAX};
+use ringlane_store::ClassUses;
 
 use crate::access::{login, waiting};
-use crate::caching::policy::{is_scattered, may_take_lease, writes_through};
+use crate::caching::policy::{is_scattered, may_take_lease};
 use crate::clients::connection::{Connection, Phase, ScriptPace};
 use crate::clients::parked::Reason;
 use crate::execute::admission::{check_refusals, check_waits, route_to_replica};
-use crate::execute::alone::{leaves_parcel, run_alone};
+use crate::execute::alone::run_alone;
 use crate::execute::batch::{Action, ArgumentBuffer, Batch};
 use crate::execute::call::{Admission, BulkCall, Call, Dispatched, Stop, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::cold;
 use crate::execute::counted::Counted;
 use crate::execute::forwarded::{self, InParcel};
+use crate::execute::obstacles::{Candidate, Obstacle};
 use crate::execute::overtaking::{has_several_slots, may_be_overtaken};
 use crate::execute::plain::BatchRun;
-use crate::execute::records;
 use crate::execute::refusals::{refuse_discarded, reject};
-use crate::execute::repeated_reads;
 use crate::execute::replica_reads;
 use crate::execute::run::{run_here, run_part};
 use crate::execute::served::{Step, session};
@@ -473,62 +472,6 @@ impl LaneState {
         }
     }
 
-    /// Sends one request per key-value pair.
-    fn scatter_pairs(&mut self, call: &Call<'_>, options: ExecOptions) {
-        let Call { connection: id, spec, args, .. } = *call;
-        let pairs = args.from(1).chunks_exact(2);
-        if pairs.clone().any(|pair| pair[0].len() > KEY_BYTES_MAX) {
-            return self.refuse(id, &CommandError::KeyTooLong);
-        }
-        let to = self.clients.reserve(id, false);
-        let gather = self.exchange.begin_gather(to, Merge::SpreadOk, options.version, pairs.len());
-        for (part, pair) in pairs.enumerate() {
-            let key_of = self.store.key(options.database, pair[0]);
-            let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
-            let return_to = ReturnTo::Part { gather, part: part as u32 };
-            let request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
-            let lane = self.cluster.owners.lane_of(key_of.slot);
-            if lane == self.lane {
-                self.exchange.mailer.request(lane, request, pair, args.blobs());
-            } else {
-                self.request(lane, request, pair, args.blobs());
-            }
-        }
-        records::run_own(self);
-    }
-
-    /// Sends each key to its lane. The keys for one lane share a header in that lane's block, but each is a separate
-    /// request that can wait without the others.
-    fn scatter_keys(&mut self, call: &Call<'_>, options: ExecOptions) {
-        let Call { connection: id, spec, args, .. } = *call;
-        // `INVALIDATE KEYS` repeats its subcommand in each request.
-        let (first, merge) =
-            if let Keys::From(first) = spec.keys { (first, Merge::Sum) } else { (1, spec.merge) };
-        let keys = args.len() - first;
-        let depth = depth_of(self, id, keys);
-        let to = self.clients.reserve(id, false);
-        let gather = self.exchange.begin_gather(to, merge, options.version, keys);
-        repeated_reads::keep(self, gather, call, options);
-        for (part, key) in args.from(first).iter().enumerate() {
-            let words = &[&args[1], key][2 - first..];
-            let key_of = self.store.key(options.database, key);
-            let routed = RoutedKey::new(first, key_of.slot, key_of.hash);
-            let return_to = ReturnTo::Part { gather, part: part as u32 };
-            let mut request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
-            let holder = options
-                .at_replica
-                .and_then(|age| self.cluster.replica_reads.nearest(key_of.slot, age));
-            (request.at_replica, request.depth) = (holder.and(options.at_replica), depth);
-            let lane = holder.unwrap_or_else(|| self.cluster.owners.lane_of(key_of.slot));
-            if lane == self.lane {
-                self.exchange.mailer.request(lane, request, words, &[]);
-            } else {
-                self.request(lane, request, words, &[]);
-            }
-        }
-        records::run_own(self);
-    }
-
     /// Returns the lanes that a command on whole databases affects: only this lane, or all of them.
     pub fn lanes_concerned(&self, lane_alone: bool) -> Vec<LaneId> {
         if lane_alone {
@@ -826,7 +769,7 @@ impl LaneState {
     /// command.
     #[inline]
     pub fn on_reply(&mut self, return_to: ReturnTo, replies: &ReplyBuffer, stretch: Stretch) {
-        self.clients.client_memory.note_reply();
+        self.clients.client_memory.note_replies(1);
         if !self.clients.offers.is_empty() {
             self.clients.offers.remove(return_to);
         }
@@ -897,12 +840,6 @@ impl LaneTasks {
             .map(|index| Slot::of(words[index]))
             .find(|slot| self.locks.is_closed(*slot))
     }
-
-    /// Whether the command may access a locked slot.
-    #[cold]
-    pub fn touches_held_slot(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
-        self.held_slot_of(spec, args.from(0)).is_some()
-    }
 }
 
 #[inline]
@@ -966,10 +903,11 @@ fn run_or_defer(
         return answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
     }
     let holds = matches!(request.return_to, ReturnTo::Slice { holds: true, .. });
+    let candidate = Candidate::of(request, args);
     if state.tasks.locks.any()
         && !holds
         && !parcel.has_turn
-        && state.tasks.touches_held_slot(request.spec, args)
+        && candidate.needs_locked_slot(&state.tasks)
     {
         state.park_copy(from, request, args);
         return state.announce_late_reply(from, request.return_to);
@@ -977,7 +915,7 @@ fn run_or_defer(
     if may_fetch && !holds && cold::queue_request(state, from, request, args, parcel.left_ms) {
         return;
     }
-    if leaves_parcel(&state.store, request, args) {
+    if candidate.has_delayed_reply(state.store.classes()) {
         run_alone(state, from, request, args, parcel.left_ms);
         *ticks = clock::ticks();
         return;
@@ -1047,7 +985,9 @@ fn alone(connection: &mut Connection, call: &Call<'_>, options: ExecOptions) -> 
 /// block instead, so that it runs in sequence-number order.
 #[inline]
 fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> Dispatched {
-    let Call { spec, args, .. } = *call;
+    let Call { spec, args, routed, .. } = *call;
+    let candidate =
+        Candidate { spec, args, routed, database: options.database, level: options.level };
     let owed = state.clients.connections.running(call.connection).replies.places_waiting();
     if owed >= state.exchange.mailer.owed_limit()
         && options.at_replica.is_none()
@@ -1060,11 +1000,11 @@ fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> 
         } else {
             Dispatched::Deferred
         }
-    } else if spec.flags.intersects(Flags::BLOCKING | Flags::LONG_POLL)
-        || options.level != Level::Async
-        || writes_through(state.store.classes(), spec, args, options.database)
-        || (LaneChecks::of(state).has_locks && state.tasks.touches_held_slot(spec, args))
-        || (state.clients.client_memory.is_spent() && may_be_long(call))
+    } else if matches!(
+        // A command without memory gets here only if it checks that itself.
+        candidate.obstacle(&mut state.store, &state.tasks),
+        Some(Obstacle::DelayedReply | Obstacle::LockedSlot)
+    ) || (state.clients.client_memory.is_spent() && may_be_long(call))
     {
         state.execute_here_later(call, options)
     } else if state.store.encodes_values()

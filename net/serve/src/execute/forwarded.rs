@@ -3,36 +3,57 @@
 //! or from a parcel. `dispatch` would treat each of them the same way, and handles all other requests.
 
 use ringlane_base::LaneId;
-use ringlane_command::{Args, Flags, RoutedKey, Waiting};
+use ringlane_cluster_copies::Level;
+use ringlane_cluster_core::Epoch;
+use ringlane_command::{Args, CommandSpec, HandlerLimits, RoutedKey, Waiting};
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
-use ringlane_message::block::is_simple;
+use ringlane_message::block::{Record, is_simple};
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::mailer::Mailer;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_store::{AccessOptions, Asked, KEYS_AHEAD, Store};
 
-use crate::caching::policy::writes_through;
-use crate::execute::batch::TIMED_GROUP_MAX;
+use crate::execute::batch::{ArgumentBuffer, TIMED_READS_MAX, timed_group_max};
 use crate::execute::checks::LaneChecks;
+use crate::execute::obstacles::{Candidate, may_have_obstacle};
 use crate::execute::run::{run_here, run_key};
 use crate::execute::visit::Visit;
-use crate::lane::state::{LaneCluster, LaneConfig, LaneExchange, LaneMetrics, LaneState};
+use crate::lane::state::{LaneCluster, LaneExchange, LaneMetrics, LaneState};
 use crate::replies::owner;
+
+/// What consecutive simple requests of one client have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Common {
+    pub spec: &'static CommandSpec,
+    /// They are parts of a command with several keys.
+    pub is_part: bool,
+    pub epoch: Epoch,
+    pub options: ExecOptions,
+}
 
 /// An ordered source of requests from one lane, which also collects their replies.
 pub(super) trait Requests<'a> {
-    /// Returns the next request if it is simple, and reads its arguments. Only `answer` advances to the following
-    /// request.
-    fn peek(&mut self, words: &mut Slices<'a>, store: &Store) -> Option<Request>;
+    /// Returns what the next requests have in common, if they are simple.
+    fn begin_run(&mut self, from: LaneId) -> Option<Common>;
+
+    /// Returns the next request of that run with its name and arguments. Only `answer` advances to the following request.
+    fn peek<'r>(
+        &mut self,
+        room: &'r mut ArgumentBuffer<'a>,
+        store: &Store,
+    ) -> Option<(Record, &'r [&'a [u8]])>;
 
     /// Answers the next request with the reply that `write` appends, unless that returns false.
     fn answer(
         &mut self,
         mailer: &mut Mailer,
-        to: ReturnTo,
+        record: Record,
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool;
+
+    /// Decodes the last of the `count` requests that `run_group` has just answered.
+    fn last(&self, count: usize, words: &mut Slices<'a>) -> Request;
 }
 
 /// Whether the state of the lane allows the fast path.
@@ -50,14 +71,11 @@ pub(super) fn is_open(state: &LaneState) -> bool {
 pub(super) fn needs_general_path(
     state: &mut LaneState,
     from: LaneId,
-    request: &Request,
-    words: &[&[u8]],
+    candidate: Candidate<'_>,
+    epoch: Epoch,
 ) -> bool {
-    let Request { spec, routed, database, .. } = *request;
-    (state.tasks.locks.any() && routed.is_none_or(|key| state.tasks.locks.is_closed(key.slot)))
-        || (spec.flags.contains(Flags::DENYOOM) && state.store.refuses_writes())
-        || writes_through(state.store.classes(), spec, Args::new(words, &[]), database)
-        || (state.cluster.nodes.is_some() && !state.may_run_here(from, request, words))
+    candidate.obstacle(&mut state.store, &state.tasks).is_some()
+        || candidate.routed.is_none_or(|key| !state.may_run_in(from, key.slot, epoch))
 }
 
 /// Runs the next request and the following ones for the same command. Returns false if the first needs the general
@@ -69,51 +87,68 @@ pub(super) fn run_group<'a>(
     requests: &mut impl Requests<'a>,
     ticks: &mut u64,
 ) -> bool {
-    // Two buffers alternate, so that the arguments of the last completed request remain for the slow log.
-    let mut words = [Slices::new(), Slices::new()];
-    let (mut count, mut last, mut slots) = (0, None::<Request>, [None; TIMED_GROUP_MAX]);
-    while count < TIMED_GROUP_MAX
-        && let Some(request) = requests.peek(&mut words[count % 2], &state.store)
-        && last.as_ref().is_none_or(|last| is_same_group(last, &request))
-        && !needs_general_path(state, from, &request, &words[count % 2])
-        && run_one(state, requests, from, &request, Args::new(&words[count % 2], &[]))
-    {
-        slots[count] = request.routed.map(|key| key.slot);
-        (count, last) = (count + 1, Some(request));
-        if state.watchers.key_watchers.is_touched(&state.store) {
-            break;
+    let Some(mut common) = requests.begin_run(from) else { return false };
+    let Common { spec, is_part, .. } = common;
+    let has_checks =
+        may_have_obstacle(spec, &state.store, &state.tasks) || state.cluster.nodes.is_some();
+    let (mut count, mut slots, mut room) = (0, [None; TIMED_READS_MAX], ArgumentBuffer::new());
+    let count_max = timed_group_max(spec);
+    'group: loop {
+        (common.options.waiting, common.options.limits) =
+            (Waiting::Later, state.config.handler_limits);
+        state.store.set_access_options(common.options.access_options);
+        while let Some((record, words)) = requests.peek(&mut room, &state.store) {
+            let (args, database) = (Args::new(words, &[]), common.options.database);
+            let candidate =
+                Candidate { spec, args, routed: Some(record.key), database, level: Level::Async };
+            if (has_checks && needs_general_path(state, from, candidate, common.epoch))
+                || !run_one(state, requests, &common, record, args)
+            {
+                break 'group;
+            }
+            slots[count] = Some(record.key.slot);
+            count += 1;
+            if count == count_max || state.watchers.key_watchers.is_touched(&state.store) {
+                break 'group;
+            }
+        }
+        match requests.begin_run(from) {
+            Some(next) if std::ptr::eq(next.spec, spec) && next.is_part == is_part => common = next,
+            Some(_) | None => break,
         }
     }
-    let Some(last) = &last else {
-        state.store.set_access_options(AccessOptions::default());
+    state.store.set_access_options(AccessOptions::default());
+    if count == 0 {
         return false;
-    };
+    }
     let begun = std::mem::replace(ticks, clock::ticks());
     let taken = ticks.wrapping_sub(begun);
+    let (counts, is_slow) =
+        (&mut state.metrics.stats, !is_part && taken >= state.config.watch_ticks);
     // A slow request is sampled by `observe_request`.
-    if (is_part(last) || taken < state.config.watch_ticks)
-        && state.metrics.stats.slot_sampler().is_due(taken)
-    {
-        let (costs, slots) = (&state.shared.slot_costs, slots[..count].iter().copied());
-        state.metrics.stats.slot_sampler().sample_run(costs, taken, slots);
+    if !is_slow && counts.slot_sampler().is_due(taken) {
+        counts.slot_sampler().sample_run(
+            &state.shared.slot_costs,
+            taken,
+            slots[..count].iter().copied(),
+        );
     }
-    // Without ordering across lanes, a part on the client's own lane runs at once, so its time is already included in
-    // that of the whole command.
-    if !is_part(last) || from != state.lane || state.exchange.mailer.is_ordered() {
-        count_run(state, from, last, &words[(count - 1) % 2], count as u64, taken);
+    if !is_part && !is_slow {
+        counts.count(spec, count as u64, taken, state.config.live.latency_tracking);
+    } else if is_part && (from != state.lane || state.exchange.mailer.is_ordered()) {
+        // Without ordering across lanes, a part on the client's own lane runs at once, so its time is already included in
+        // that of the whole command.
+        counts.add_time(spec, taken);
     }
-    state.end_access(Some(last));
+    if is_slow || state.watchers.key_watchers.is_touched(&state.store) {
+        let mut words = Slices::new();
+        let last = requests.last(count, &mut words);
+        if is_slow {
+            count_slow_group(state, from, &last, &words, count as u64, taken);
+        }
+        state.notify_changes_by(Some(&last));
+    }
     true
-}
-
-#[inline(always)]
-fn is_part(request: &Request) -> bool {
-    matches!(request.return_to, ReturnTo::Part { .. })
-}
-
-#[inline(always)]
-fn is_same_group(one: &Request, other: &Request) -> bool {
-    std::ptr::eq(one.spec, other.spec) && is_part(one) == is_part(other)
 }
 
 /// Runs a request and writes its answer. Returns false if the handler has asked to run elsewhere or later, or if its
@@ -122,12 +157,11 @@ fn is_same_group(one: &Request, other: &Request) -> bool {
 fn run_one<'a>(
     state: &mut LaneState,
     requests: &mut impl Requests<'a>,
-    from: LaneId,
-    request: &Request,
+    Common { spec, is_part, options, .. }: &Common,
+    record: Record,
     args: Args<'_>,
 ) -> bool {
     let LaneState {
-        config: LaneConfig { handler_limits, .. },
         exchange: LaneExchange { mailer, .. },
         cluster: LaneCluster { is_spread, .. },
         metrics: LaneMetrics { stats, .. },
@@ -135,39 +169,39 @@ fn run_one<'a>(
         store,
         ..
     } = state;
-    let Request { spec, routed, return_to, .. } = *request;
-    let (waiting, client) = (Waiting::Later, request.client_at(from));
-    let options = ExecOptions { waiting, client, ..request.options(*handler_limits) };
-    store.set_access_options(options.access_options);
-    requests.answer(mailer, return_to, |out| {
-        let mark = out.mark();
-        let start = mark.bytes_before();
-        let outcome = if is_part(request) {
-            // Outside the layout `spread`, the command passed the memory check before it was split, so its parts are
-            // not refused.
-            store.set_admitted(!*is_spread);
-            let outcome = run_key(store, spec, args, routed, &options, out);
-            store.set_admitted(false);
-            outcome
-        } else {
-            run_here(store, spec, args, routed, &options, None, out)
-        };
-        if outcome == Outcome::Failed {
-            stats.failed(spec.id, &out.bytes[start..]);
-        } else if tasks.deferred.exceeds(out.bytes.len() - start, request.depth)
-            && owner::is_repeatable(spec)
-        {
-            owner::discard_reply(store, out, mark);
-            return false;
-        }
-        outcome != Outcome::Offload
-    })
+    requests.answer(
+        mailer,
+        record,
+        #[inline(always)]
+        |out| {
+            let (mark, routed) = (out.mark(), Some(record.key));
+            let start = mark.bytes_before();
+            let outcome = if *is_part {
+                // Outside the layout `spread`, the command passed the memory check before it was split, so its parts are
+                // not refused.
+                store.set_admitted(!*is_spread);
+                let outcome = run_key(store, spec, args, routed, options, out);
+                store.set_admitted(false);
+                outcome
+            } else {
+                run_here(store, spec, args, routed, options, None, out)
+            };
+            if outcome == Outcome::Failed {
+                stats.failed(spec.id, &out.bytes[start..]);
+            } else if tasks.deferred.exceeds(out.bytes.len() - start, record.depth)
+                && owner::is_repeatable(spec)
+            {
+                owner::discard_reply(store, out, mark);
+                return false;
+            }
+            outcome != Outcome::Offload
+        },
+    )
 }
 
-/// Records `count` requests for one command that took `ticks` in total. If that is slow, the time is charged to the
-/// last one.
-#[inline(always)]
-fn count_run(
+/// Records `count` requests for one command that took `ticks` in total, and charges that time to the last one.
+#[cold]
+fn count_slow_group(
     state: &mut LaneState,
     from: LaneId,
     last: &Request,
@@ -175,17 +209,11 @@ fn count_run(
     count: u64,
     ticks: u64,
 ) {
-    if is_part(last) {
-        state.metrics.stats.add_time(last.spec, ticks);
-    } else if ticks < state.config.watch_ticks {
-        state.metrics.stats.count(last.spec, count, ticks, state.config.live.latency_tracking);
-    } else {
-        if count > 1 {
-            state.metrics.stats.count(last.spec, count - 1, 0, state.config.live.latency_tracking);
-        }
-        let visit = Visit::of(from, last, Args::new(words, &[]), state.config.handler_limits);
-        state.count_run(&visit, Outcome::Fine, &ReplyBuffer::default(), Mark::default(), ticks);
+    if count > 1 {
+        state.metrics.stats.count(last.spec, count - 1, 0, state.config.live.latency_tracking);
     }
+    let visit = Visit::of(from, last, Args::new(words, &[]), state.config.handler_limits);
+    state.count_run(&visit, Outcome::Fine, &ReplyBuffer::default(), Mark::default(), ticks);
 }
 
 /// The requests of a parcel, and its answers so far.
@@ -198,6 +226,8 @@ pub(super) struct InParcel<'a> {
     /// The requests whose keys are prefetched, and a placeholder key for those that have none.
     ahead: Option<(&'a [Request], RoutedKey)>,
     asked: Asked,
+    /// The position of the request of which the current run consists.
+    run: usize,
 }
 
 impl<'a> InParcel<'a> {
@@ -210,7 +240,7 @@ impl<'a> InParcel<'a> {
         let rest = &parcel.requests[next..];
         let key = rest.iter().find_map(|request| request.routed).filter(|_| rest.len() > 1);
         let ahead = key.map(|key| (rest, key));
-        Self { parcel, next, replies, answers, ahead, asked: Asked::default() }
+        Self { parcel, next, replies, answers, ahead, asked: Asked::default(), run: next }
     }
 
     /// Prefetches the keys of the next request and of those that follow it closely.
@@ -228,30 +258,51 @@ impl<'a> InParcel<'a> {
 
 impl<'a> Requests<'a> for InParcel<'a> {
     #[inline(always)]
-    fn peek(&mut self, words: &mut Slices<'a>, store: &Store) -> Option<Request> {
+    fn begin_run(&mut self, from: LaneId) -> Option<Common> {
         let request = self.parcel.requests.get(self.next)?;
         if !self.parcel.blobs.is_empty() || !is_simple(request, request.arguments()) {
             return None;
         }
+        self.run = self.next;
+        let options = ExecOptions {
+            client: request.client_at(from),
+            ..request.options(HandlerLimits::default())
+        };
+        let is_part = matches!(request.return_to, ReturnTo::Part { .. });
+        Some(Common { spec: request.spec, is_part, epoch: request.epoch, options })
+    }
+
+    #[inline(always)]
+    fn peek<'r>(
+        &mut self,
+        room: &'r mut ArgumentBuffer<'a>,
+        store: &Store,
+    ) -> Option<(Record, &'r [&'a [u8]])> {
+        let request = self.parcel.requests.get(self.next).filter(|_| self.next == self.run)?;
         self.prefetch(store);
-        words.clear();
-        self.parcel.slices(request, words);
-        Some(*request)
+        Some((Record::of(request)?, room.collect(self.parcel.words(request))))
     }
 
     #[inline(always)]
     fn answer(
         &mut self,
         _: &mut Mailer,
-        to: ReturnTo,
+        _: Record,
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool {
         let from = self.replies.mark();
         let is_answered = write(&mut self.replies);
         if is_answered {
+            let to = self.parcel.requests[self.next].return_to;
             self.answers.push((to, Stretch { from, to: self.replies.mark() }));
             self.next += 1;
         }
         is_answered
+    }
+
+    fn last(&self, _: usize, words: &mut Slices<'a>) -> Request {
+        let request = &self.parcel.requests[self.next - 1];
+        self.parcel.slices(request, words);
+        *request
     }
 }

@@ -3,29 +3,25 @@
 //! for a run of its commands. `dispatch` would treat each of them the same way, and handles everything else in a batch.
 //! In a cluster, the key's lane may be on another node.
 
-use ringlane_base::{LaneId, Shard};
+mod forwarding;
+
+use ringlane_base::{LaneId, Owners, Shard};
 use ringlane_cluster_copies::Level;
 use ringlane_command::cold::{ValueUse, value_use};
-use ringlane_command::{Args, CommandSpec, Flags, Reply, RoutedKey};
+use ringlane_command::{Args, CommandSpec, Flags, RoutedKey};
 use ringlane_io::clock;
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_message::exec_options::{ExecOptions, Outcome};
-use ringlane_message::gather::{Gather, Gathers, Kind, Recipient, SharedRead};
+use ringlane_message::gather::Gathers;
 use ringlane_message::mailer::Mailer;
-use ringlane_message::notes::Note;
-use ringlane_message::parcel::{Request, ReturnTo};
 use ringlane_message::waits::QueueId;
 use ringlane_session::DataUse;
-use ringlane_session::reply::RespReply;
-use ringlane_store::{
-    AccessOptions, Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Reads, Store,
-};
+use ringlane_store::{AccessOptions, Asked, ClassUses, Classes, KEYS_AHEAD, Key, Store};
 
 use crate::access::{check, login};
-use crate::caching::hot_copies::{HotCopies, Read};
-use crate::caching::policy::{bit_of, class_level, overtakes_read, writes_through};
-use crate::caching::shared_reads::Sharing;
+use crate::caching::hot_copies::HotCopies;
+use crate::caching::policy::{class_level, overtakes_read};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
@@ -34,11 +30,12 @@ use crate::execute::batch::{Action, ArgumentBuffer, Batch, Planned, PrefetchKey,
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::dispatch::{note_for_leases, options_of};
+use crate::execute::obstacles::{Candidate, may_have_obstacle};
 use crate::execute::refusals::awaits_upgrade;
 use crate::execute::replica_reads::{Placement, Router, concerns};
 use crate::execute::run::run_here;
 use crate::execute::unfinished::Unfinished;
-use crate::lane::state::LaneState;
+use crate::lane::state::{LaneState, LaneTasks};
 use crate::memory::connections::ClientMemory;
 use crate::memory::connections::SMALL_BYTES;
 use crate::metrics::stats::LaneStats;
@@ -48,6 +45,7 @@ use crate::replies::allowance::Depths;
 use crate::replies::owner;
 use crate::shared::state::Shared;
 use crate::wait::key_watchers::KeyWatchers;
+use forwarding::{RoutedCommand, forward};
 
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
 struct CheckedClient {
@@ -234,6 +232,8 @@ impl LaneState {
             mailer: &mut self.exchange.mailer,
             gathers: &mut self.exchange.gathers,
             key_watchers: &self.watchers.key_watchers,
+            tasks: &self.tasks,
+            owners: &cluster.owners,
             options,
             batch,
             source,
@@ -247,8 +247,7 @@ impl LaneState {
             && !awaits_upgrade(client.spread, spec)
         {
             run.prefetch_from(client.store, next);
-            let GroupResult { done, here, end } =
-                client.run_group(spec, &rest[..rest.len().min(together)], &mut room);
+            let GroupResult { done, here, end } = client.run_group(spec, rest, together, &mut room);
             if done == 0 {
                 break;
             }
@@ -385,6 +384,8 @@ struct Client<'a> {
     /// they keep their order (`Mailer::owed_limit`).
     owed_limit: usize,
     key_watchers: &'a KeyWatchers,
+    tasks: &'a LaneTasks,
+    owners: &'a Owners,
     options: &'a ExecOptions,
     batch: &'a Batch,
     /// The index of the client's source in the batch. `input` holds its bytes.
@@ -403,20 +404,23 @@ struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    /// Runs or forwards the leading commands that belong to this client and are calls of the command `spec`.
+    /// Runs or forwards the leading commands that belong to this client and are calls of the command `spec`. At most
+    /// `count_max` run here.
     #[inline(always)]
     #[allow(clippy::too_many_lines, reason = "it is the loop of the fast path")]
     fn run_group(
         &mut self,
         spec: &'static CommandSpec,
         commands: &[Planned],
+        count_max: usize,
         room: &mut ArgumentBuffer<'a>,
     ) -> GroupResult {
         if self.is_node_full && spec.flags.contains(Flags::DENYOOM) {
             return GroupResult { done: 0, here: 0, end: End::NeedsGeneralPath };
         }
-        let mut here = 0;
-        for (done, command) in commands.iter().enumerate() {
+        let (mut here, has_obstacles) = (0, may_have_obstacle(spec, self.store, self.tasks));
+        let group = &commands[..commands.len().min(count_max)];
+        for (done, command) in group.iter().enumerate() {
             let Self { store, connection, options, .. } = self;
             let before = |end| GroupResult { done, here, end };
             let behind = |here| GroupResult { done: done + 1, here, end: End::Interrupted };
@@ -454,16 +458,34 @@ impl<'a> Client<'a> {
             if self.cold.needs_dispatch(store, connection, spec, target, routed.as_ref(), words) {
                 return before(End::NeedsGeneralPath);
             }
+            let (args, database) = (Args::new(words, &[]), options.database);
+            let candidate =
+                Candidate { spec, args, routed: *routed, database, level: Level::Async };
             match target {
                 Target::Here
-                    if !(spec.flags.contains(Flags::DENYOOM) && store.refuses_writes()) => {}
+                    if !has_obstacles || candidate.obstacle(store, self.tasks).is_none() => {}
                 Target::Lane(lane)
                     if (is_diverted || connection.session.port_kind != PortKind::Lane)
                         && lane != LaneId::NOBODY =>
                 {
+                    if self.owed_limit <= 1
+                        && self.router.is_none()
+                        && connection.session.port_kind != PortKind::Lane
+                        && let Some(run) = self.forward_run(
+                            spec,
+                            &if count_max > 1 { commands } else { group }[done..],
+                            room,
+                        )
+                    {
+                        return GroupResult {
+                            done: done + run.done,
+                            here: here | run.here << done,
+                            ..run
+                        };
+                    }
+                    let words = self.batch.small_arguments(self.input, command, room);
                     here |= u64::from(self.copy_or_forward(lane, spec, *routed, words)) << done;
-                    let has_enough = here > 0 && self.connection.replies.len() >= self.output_max;
-                    if has_enough || self.connection.replies.places_waiting() >= self.window {
+                    if self.must_stop_forwarding(here) {
                         return behind(here);
                     }
                     continue;
@@ -473,10 +495,11 @@ impl<'a> Client<'a> {
             if let Some(routed) = routed.filter(|_| self.spread.is_some() && spec.may_replicate()) {
                 // A later WAIT waits for the replicas of the shards that the client has written to.
                 connection.session.written.insert(Shard::of(routed.slot));
+                self.spread.inspect(|it| it.prefetch_replica(Shard::of(routed.slot)));
             }
             let out = connection.replies.reply_target();
             let mark = out.mark();
-            match run_here(store, spec, Args::new(words, &[]), *routed, options, None, out) {
+            match run_here(store, spec, args, *routed, options, None, out) {
                 Outcome::Fine
                     if out.bytes.len() - mark.bytes_before() > self.reply_bytes_max
                         && owner::is_repeatable(spec) =>
@@ -494,7 +517,7 @@ impl<'a> Client<'a> {
                 return behind(here);
             }
         }
-        GroupResult { done: commands.len(), here, end: End::OfGroup }
+        GroupResult { done: group.len(), here, end: End::OfGroup }
     }
 
     /// Counts commands that were timed together. `here` is a bit mask of those that have run on this lane.
@@ -512,90 +535,6 @@ impl<'a> Client<'a> {
         if self.stats.slot_sampler().is_due(ticks) {
             sample_slots(self.stats, shared, commands, here, ticks);
         }
-    }
-
-    /// Forwards a command and returns false, unless it is a GET that a hot copy answers or that shares its request with
-    /// other GETs of the key.
-    #[inline(always)]
-    fn copy_or_forward(
-        &mut self,
-        lane: LaneId,
-        spec: &'static CommandSpec,
-        routed: Option<RoutedKey>,
-        words: &[&[u8]],
-    ) -> bool {
-        if spec.flags.contains(Flags::USES_HOT_COPIES)
-            && lane.index() < self.lenders
-            && let Some(RoutedKey { slot, hash, .. }) = routed
-        {
-            let key = Key { bytes: words[1], slot, hash, database: self.options.database };
-            if self.spread.is_none() {
-                if self.share_read(lane, spec, &key) {
-                    return true;
-                }
-            } else if read_copy(self.copies, self.store, self.mailer, self.connection, lane, &key) {
-                self.stats.hot_copy_hits += 1;
-                return true;
-            }
-        } else if let Some(key) = routed {
-            self.copies.shared.close(key.hash);
-        }
-        forward(
-            self.mailer,
-            self.connection,
-            lane,
-            self.spread,
-            RoutedCommand { spec, routed, depths: self.depths },
-            self.options,
-            words,
-        );
-        false
-    }
-
-    /// Lets the GETs of a hot key in one turn share a single request to the key's lane. Returns true if this GET takes
-    /// part.
-    #[inline]
-    fn share_read(&mut self, lane: LaneId, spec: &'static CommandSpec, key: &Key<'_>) -> bool {
-        let Self { copies, store, connection, mailer, gathers, options, .. } = self;
-        let open = match copies.shared.read(key, options, mailer.plain_run()) {
-            Sharing::Repeated(open) => open,
-            Sharing::First => return false,
-            Sharing::NotHot => {
-                if copies.sampler.has_become_hot(key) {
-                    copies.shared.add(key);
-                }
-                return false;
-            }
-        };
-        if open.is_none() {
-            let class = store.classes().find(key.bytes);
-            // A read that waits for a lease, an origin or the disk needs its own request.
-            if store.may_fetch()
-                || class.is_some_and(|(_, it)| it.origin.is_some() || it.lease_ms > 0)
-            {
-                return false;
-            }
-            let read = SharedRead {
-                places: Vec::new(),
-                key: (*key).into(),
-                class: class.map(|it| it.0),
-                reply: mailer.fresh_buffer(),
-            };
-            let gather = gathers.insert(Gather {
-                to: Recipient::Nobody,
-                version: options.version,
-                remaining: 1,
-                kind: Kind::Shared(read),
-            });
-            let routed = Some(RoutedKey::new(1, key.slot, key.hash));
-            let request = Request::new(ReturnTo::Part { gather, part: 0 }, spec, routed, **options);
-            mailer.forward(lane, request.sent_by(connection.id), &[request.name, key.bytes]);
-            *open = Some(gather);
-        }
-        if let Some(Kind::Shared(read)) = open.map(|it| &mut gathers.get(it).kind) {
-            read.places.push((connection.id, connection.replies.reserve_place()));
-        }
-        true
     }
 }
 
@@ -632,41 +571,6 @@ fn lenders(state: &LaneState, options: &ExecOptions) -> usize {
     if is_on && has_lease && options.access_options.marks_used { state.shared.lanes() } else { 0 }
 }
 
-/// The spec and the hashed key of a command that is forwarded.
-#[derive(Clone, Copy)]
-struct RoutedCommand {
-    spec: &'static CommandSpec,
-    routed: Option<RoutedKey>,
-    depths: Depths,
-}
-
-/// Puts a command into the mailer for a lane, and reserves a place for its reply.
-#[inline(never)]
-fn forward(
-    mailer: &mut Mailer,
-    connection: &mut Connection,
-    lane: LaneId,
-    spread: Option<&Nodes>,
-    RoutedCommand { spec, routed, depths }: RoutedCommand,
-    options: &ExecOptions,
-    words: &[&[u8]],
-) {
-    connection.busy_slots =
-        busy_slots(connection) | routed.map_or(u64::MAX, |key| bit_of(key.slot));
-    let depth = depths.behind(connection.replies.places_waiting());
-    let sequence = connection.replies.reserve_place();
-    let return_to = ReturnTo::Place { connection: connection.id, sequence };
-    let mut request = Request::unnamed(return_to, spec, routed, *options);
-    request.depth = depth;
-    if let (Some(nodes), Some(RoutedKey { slot, .. })) = (spread, routed) {
-        request.epoch = nodes.epoch(slot);
-        if spec.may_replicate() {
-            connection.session.written.insert(Shard::of(slot));
-        }
-    }
-    mailer.forward(lane, request, words);
-}
-
 /// Whether each of the client's commands has to be checked against its rights or the policies of classes.
 #[inline]
 fn has_checks(classes: &Classes, connection: &Connection) -> bool {
@@ -689,7 +593,7 @@ fn needs_dispatch(
     words: &[&[u8]],
     connection: &mut Connection,
 ) -> bool {
-    let Action::Command { spec, .. } = *action else { return true };
+    let Action::Command { spec, routed, .. } = *action else { return true };
     if !check::permits(&connection.session, spec, words, classes)
         || (classes.uses(ClassUses::LEASES) && note_for_leases(connection, action))
         || role_port::refusal(&connection.session, spec).is_some()
@@ -697,43 +601,9 @@ fn needs_dispatch(
         return true;
     }
     let (args, is_owed) = (Args::new(words, &[]), connection.replies.places_waiting() > 0);
-    has_policies(classes, connection)
-        && (class_level(classes, spec, args) != Level::Async
-            || writes_through(classes, spec, args, connection.session.database)
-            || overtakes_read(classes, spec, args, &mut connection.late_reads, is_owed))
-}
-
-#[inline]
-fn busy_slots(connection: &Connection) -> u64 {
-    if connection.replies.places_waiting() == 0 { 0 } else { connection.busy_slots }
-}
-
-/// Answers a GET for another lane's key from a hot copy, unless that could overtake an earlier command of its connection.
-#[inline]
-fn read_copy(
-    copies: &mut HotCopies,
-    store: &mut Store,
-    mailer: &mut Mailer,
-    connection: &mut Connection,
-    owner: LaneId,
-    key: &Key<'_>,
-) -> bool {
-    match copies.read(key, store.now().steady) {
-        Read::Copy(copy) if busy_slots(connection) & bit_of(key.slot) == 0 => {
-            store.count_hot_reads(key, copy.class, Reads { hits: 1, misses: 0 });
-            let out = connection.replies.reply_target();
-            let mark = out.mark();
-            let mut reply = RespReply::new(out, connection.session.version);
-            if copy.value.len() >= BLOB_BYTES_MIN {
-                reply.blob(&copy.value);
-            } else {
-                reply.bulk(&copy.value);
-            }
-            connection.replies.reply_written(mark);
-            return true;
-        }
-        Read::Borrow => mailer.post_note(owner, Note::Borrow((*key).into())),
-        Read::Copy(_) | Read::Forward => {}
+    has_policies(classes, connection) && {
+        let (database, level) = (connection.session.database, class_level(classes, spec, args));
+        Candidate { spec, args, routed, database, level }.has_delayed_reply(classes)
+            || overtakes_read(classes, spec, args, &mut connection.late_reads, is_owed)
     }
-    false
 }

@@ -2,7 +2,7 @@
 //! slots and hashes, and starts to prefetch memory before anything is executed.
 
 use bytes::Bytes;
-use ringlane_base::{KeyHash, Slot};
+use ringlane_base::{KeyHash, LaneId, Slot};
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, RoutedKey, Run, table};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::{ConnectionId, Ring};
@@ -36,11 +36,14 @@ struct PlainRun<'a> {
     room: BatchLimits,
     /// The connection reads from replicas of shards that other nodes own.
     reads_replicas: bool,
+    /// The connection awaits so many replies that even the commands for this lane travel in a block.
+    is_diverted: bool,
 }
 
 impl LaneState {
     /// Parses a source from its current position until its input ends, the batch is full, or a command must finish
     /// before the next is parsed.
+    #[allow(clippy::too_many_lines, reason = "it is the loop of the parser")]
     pub fn plan(&mut self, batch: &mut Batch, source: u32, ring: &Ring) {
         let Batch { commands, sources, args, blobs, keys, asked, room } = batch;
         let Source { connection: id, ref bytes, mut from, mut starved } = sources[source as usize];
@@ -49,6 +52,7 @@ impl LaneState {
         let connection = self.clients.connections.get(id).filter(|it| it.may_execute());
         let Some(connection) = connection else { return };
         let reads_replicas = self.cluster.is_spread && connection.session.reader.is_active();
+        let is_diverted = connection.replies.places_waiting() >= self.exchange.mailer.owed_limit();
         let authenticated = connection.session.authenticated;
         let limits = if authenticated { self.config.limits } else { Limits::unauthenticated() };
         // While buffer memory is short, a batch parses only one command of a connection, because no more are likely to
@@ -56,6 +60,15 @@ impl LaneState {
         // only known when it is executed.
         let one_by_one =
             connection.is_memory_constrained || !authenticated || self.clients.pause.is_some();
+        let first_run = PlainRun {
+            connection: id,
+            source,
+            input,
+            from,
+            room: *room,
+            reads_replicas,
+            is_diverted,
+        };
         let mut parser = std::mem::take(&mut connection.input.parser);
         while from < input.len() && !is_full(*room, commands, args) {
             let rest = &input[from..];
@@ -63,8 +76,7 @@ impl LaneState {
             let begins = authenticated && parser.is_idle();
             let known = if begins { self.clients.openings.find(rest) } else { None };
             if !one_by_one && known.is_some_and(|known| known.spec.flags.contains(Flags::PLAIN)) {
-                let run =
-                    PlainRun { connection: id, source, input, from, room: *room, reads_replicas };
+                let run = PlainRun { from, ..first_run };
                 from = self.plan_plain(run, commands, args, keys, asked);
                 if from > run.from {
                     continue;
@@ -122,6 +134,7 @@ impl LaneState {
     /// are small. This covers nearly all commands, and only their keys need to be examined. Returns the offset of the
     /// remaining input.
     #[inline(never)]
+    #[allow(clippy::needless_bitwise_bool, reason = "a branch on the lane could not be predicted")]
     fn plan_plain(
         &self,
         run: PlainRun<'_>,
@@ -130,7 +143,9 @@ impl LaneState {
         keys: &mut Vec<PrefetchKey>,
         asked: &mut Asked,
     ) -> usize {
-        let PlainRun { connection, source, input, mut from, room, reads_replicas } = run;
+        let PlainRun { connection, source, input, mut from, room, reads_replicas, mut is_diverted } =
+            run;
+        let is_ordered = self.exchange.mailer.is_ordered();
         while !is_full(room, commands, args)
             && let (rest, first_arg) = (&input[from..], args.len())
             && let Some(&CachedOpening { opening, spec, .. }) = self.clients.openings.find(rest)
@@ -140,20 +155,24 @@ impl LaneState {
             let key = args[first_arg + 1].resolve(rest, &[]);
             let mut collector =
                 KeyCollector { keys, command: commands.len() as u32, member: spec.member };
-            let (target, routed) = self.locate(1, key, &mut collector);
-            if reads_replicas
-                && let Some(routed) = routed
-                && self.cluster.replica_reads.holder(routed.slot) == Some(self.lane)
+            let (lane, routed) = self.find_lane(1, key);
+            // The keys in a block are prefetched when it is read.
+            let (is_here, is_left_out) = (lane == self.lane, is_diverted & spec.member.is_none());
+            is_diverted |= is_ordered & !is_here;
+            if (is_here & !is_left_out)
+                || (reads_replicas
+                    && self.cluster.replica_reads.holder(routed.slot) == Some(self.lane))
             {
                 collector.add(routed);
             }
+            let target = std::hint::select_unpredictable(is_here, Target::Here, Target::Lane(lane));
             commands.push(Planned {
                 connection,
                 source,
                 start: from as u32,
                 args: (first_arg as u32, args.len() as u32),
                 blobs: (0, 0),
-                action: Action::Command { spec, target, routed },
+                action: Action::Command { spec, target, routed: Some(routed) },
             });
             self.store.fetch_first(asked, keys, PrefetchKey::place);
             from += length;
@@ -229,13 +248,18 @@ impl LaneState {
         key: &[u8],
         collector: &mut KeyCollector<'_>,
     ) -> (Target, Option<RoutedKey>) {
-        let routed = RoutedKey::new(index, Slot::of(key), KeyHash::of(self.store.hash_seed(), key));
-        let lane = self.cluster.owners.lane_of(routed.slot);
+        let (lane, routed) = self.find_lane(index, key);
         if lane != self.lane {
             return (Target::Lane(lane), Some(routed));
         }
         collector.add(routed);
         (Target::Here, Some(routed))
+    }
+
+    #[inline(always)]
+    fn find_lane(&self, index: usize, key: &[u8]) -> (LaneId, RoutedKey) {
+        let routed = RoutedKey::new(index, Slot::of(key), KeyHash::of(self.store.hash_seed(), key));
+        (self.cluster.owners.lane_of(routed.slot), routed)
     }
 
     /// Returns the target and the first key if one lane owns all these keys, and otherwise `Target::Several`.

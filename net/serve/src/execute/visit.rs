@@ -1,5 +1,5 @@
 //! Every command reaches its lane's store through this module, whether it comes from a client's batch, another lane's
-//! parcel, a transaction, a script or a blocked command. Only the fast path (`plain`) bypasses it. The module does the
+//! parcel, a transaction, a script or a blocked command. Only the fast paths (`plain`, `forwarded`) bypass it. It does the
 //! lane's bookkeeping before and after the command, so that callers need not: memory for long values, the author of a
 //! change, errors and timings, key watchers and client tracking. `run` executes the command in between.
 

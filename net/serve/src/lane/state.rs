@@ -727,7 +727,7 @@ impl LaneState {
             connection.replies.release_pushes(blocked);
         }
         connection.note_answered();
-        connection.note_reply(reply.len_of(stretch));
+        connection.note_replies(1, reply.len_of(stretch));
         if connection.offered.is_some() {
             connection.offered.take_if(|it| it.note_complete(sequence));
             self.clients.client_memory.count(connection);

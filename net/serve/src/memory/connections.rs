@@ -227,8 +227,8 @@ impl ClientMemory {
 
     /// Counts a reply from another lane.
     #[inline]
-    pub fn note_reply(&mut self) {
-        self.allowances.note_reply();
+    pub fn note_replies(&mut self, count: usize) {
+        self.allowances.note_replies(count);
     }
 
     /// Takes the room that the budget has left for replies, after the lane has made `sent` requests in all.

@@ -54,11 +54,11 @@ impl<'a> Router<'a> {
     /// Whether this lane owns the keys of a request, and already did when the request was sent.
     #[inline]
     pub fn may_run(self, from: LaneId, request: &Request, words: &[&[u8]]) -> bool {
+        if let Some(RoutedKey { slot, .. }) = request.routed {
+            return self.may_run_in(from, slot, request.epoch);
+        }
         if self.table.is_single() {
             return request.epoch == Epoch(0);
-        }
-        if let Some(RoutedKey { slot, .. }) = request.routed {
-            return self.owns(Shard::of(slot)) && self.is_current(from, slot, request.epoch);
         }
         let slot = work::slot_of(request, words.len(), |index| words[index]);
         work::all_shards_of(request, words, |shard| self.owns(shard))
@@ -68,6 +68,15 @@ impl<'a> Router<'a> {
             }
     }
 
+    /// Like `may_run`, for a request whose keys are in this slot.
+    #[inline]
+    pub fn may_run_in(self, from: LaneId, slot: Slot, epoch: Epoch) -> bool {
+        if self.table.is_single() {
+            return epoch == Epoch(0);
+        }
+        self.owns(Shard::of(slot)) && self.is_current(from, slot, epoch)
+    }
+
     /// Whether this lane owns the keys of a transaction, and already did when the transaction was sent. Stale reads
     /// need no owner, and come only from this node.
     pub fn may_run_transaction(self, from: LaneId, transaction: &RemoteTransaction) -> bool {
@@ -75,12 +84,8 @@ impl<'a> Router<'a> {
         if first.is_some_and(|it| it.at_replica == Some(FloorAge::STALE)) && self.is_local(from) {
             return true;
         }
-        work::route_of(&transaction.commands).is_none_or(|(slot, epoch)| {
-            if self.table.is_single() {
-                return epoch == Epoch(0);
-            }
-            self.owns(Shard::of(slot)) && self.is_current(from, slot, epoch)
-        })
+        work::route_of(&transaction.commands)
+            .is_none_or(|(slot, epoch)| self.may_run_in(from, slot, epoch))
     }
 
     /// Returns the destination of work of this lane's clients. `returned` is the table version of the lane that

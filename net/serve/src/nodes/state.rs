@@ -174,6 +174,14 @@ impl Nodes {
             && self.held.count() == 0
     }
 
+    /// Prefetches the state that replicating a write to this shard needs at the end of the turn.
+    #[inline]
+    pub fn prefetch_replica(&self, shard: Shard) {
+        if let Some(replica) = self.replicas().and_then(|it| it.replica(shard)) {
+            ringlane_store::prefetch_value(replica);
+        }
+    }
+
     /// Lets replication delay what nobody waits for. This needs a lane that runs in real time.
     pub fn allow_delays(&mut self) {
         self.replication.set_delay_ms(ringlane_cluster_copies::DELAY_MS);

@@ -52,8 +52,8 @@ impl Allowances {
     }
 
     #[inline]
-    pub fn note_reply(&mut self) {
-        self.settled += 1;
+    pub fn note_replies(&mut self, count: usize) {
+        self.settled += count as u64;
     }
 
     /// Takes the node's room for replies at the end of a turn.

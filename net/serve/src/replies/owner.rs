@@ -15,7 +15,7 @@ use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_session::reply::RespReply;
 use ringlane_store::{Reads, Store};
 
-use crate::execute::alone::leaves_parcel;
+use crate::execute::obstacles::Candidate;
 use crate::lane::state::LaneState;
 use crate::nodes::wire::{address_of, id_of, without_depth};
 use crate::replies::allowance::{AWAITED_DEPTH, UNASKED_BYTES_MAX};
@@ -158,7 +158,7 @@ fn queue_slot(state: &LaneState, parcel: &Parcel) -> Option<Slot> {
         && !matches!(request.return_to, ReturnTo::Slice { .. })
         && !state.tasks.allows_undeclared_keys(spec, args)
         && parcel.formed_keys(request) != FormedKeys::Any
-        && !leaves_parcel(&state.store, request, args);
+        && !Candidate::of(request, args).has_delayed_reply(state.store.classes());
     stays_in_slot.then_some(first)
 }
 

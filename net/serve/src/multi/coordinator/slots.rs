@@ -379,7 +379,7 @@ fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
     // The pairs are dropped if the node has become a replica meanwhile, because a replica changes only by its primary's
     // effects.
     if let Some(access_options) = release.writes_pairs.filter(|_| !state.store.is_passive()) {
-        grants::prefetch_overwritten(&mut state.tasks.coordinators, &state.store);
+        state.tasks.coordinators.overwritten.prefetch(release.keys.len(), &state.store);
         pairs::write(&mut state.store, &release.keys, access_options);
     }
     // If keys were evicted to make room, the coordinator cannot have reported them.

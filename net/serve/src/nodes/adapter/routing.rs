@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
 use ringlane_cluster_copies::fresh::FloorAge;
-use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::Published;
+use ringlane_cluster_core::{Epoch, Topology};
 use ringlane_command::{Args, CommandError, Flags};
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
@@ -313,6 +313,15 @@ impl LaneState {
         }
         Router::new(&nodes.table, &self.cluster.owners).may_run(from, request, words)
             || self.exchange.scans_alone(self.lane, from, request)
+    }
+
+    /// Like `may_run_here`, for a simple request, which has one key and is not meant for a replica.
+    #[inline(always)]
+    pub fn may_run_in(&self, from: LaneId, slot: Slot, epoch: Epoch) -> bool {
+        let nodes = self.cluster.nodes.as_ref();
+        nodes.is_none_or(|it| {
+            Router::new(&it.table, &self.cluster.owners).may_run_in(from, slot, epoch)
+        })
     }
 
     /// Takes work that this lane may not run. It is held if the lane may own its keys soon, and returned otherwise.
