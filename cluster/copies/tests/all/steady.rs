@@ -31,13 +31,15 @@ fn appended(world: &World) -> u64 {
 }
 
 #[test]
-fn later_writes_leave_within_a_millisecond_and_their_acknowledgements_within_twenty() {
+fn later_writes_leave_within_five_milliseconds_and_their_acknowledgements_within_twenty() {
     let mut world = world(true);
     (0..5).for_each(|_| push(&mut world, 0));
     assert!(appended(&world) == 1 && world.nodes[0].replicas.has_delayed());
+    world.turns(4);
+    assert_eq!((appended(&world), world.nodes[0].replicas.delayed_due_ms()), (1, Some(1)));
     world.turns(1);
     assert_eq!((appended(&world), world.compare(&["key"])), (5, 0));
-    world.turns(19);
+    world.turns(15);
     assert_eq!(world.compare(&["key"]), 2);
     assert!(world.nodes.iter().all(|node| !node.replicas.has_delayed()));
 }

@@ -970,10 +970,15 @@ mod tests {
 
     #[test]
     fn an_encrypted_frame_survives_short_sends_and_is_decrypted_in_parts() {
+        send_an_encrypted_frame(Carries::Requests, 3 * KEEP_BYTES_MAX);
+        send_an_encrypted_frame(Carries::Shards, 3 * REPLICATION_KEEP_BYTES_MAX);
+    }
+
+    fn send_an_encrypted_frame(carries: Carries, kept_bytes_max: usize) {
         let mut links = Links::default();
         let (near, _) = UnixStream::pair().expect("two sockets");
         let socket = Socket::of_node(near.into(), Some(Box::new(Doubling::default())));
-        let id = links.insert(LaneId(2), Carries::Shards, socket, Millis(0));
+        let id = links.insert(LaneId(2), carries, socket, Millis(0));
         let link = links.get(id).expect("just made");
         let frame: Vec<u8> = (0..2 * CIPHER_BYTES_MAX).map(|at| (at % 251) as u8).collect();
         write_frame(link.output(), |out| out.extend_from_slice(&frame));
@@ -994,7 +999,9 @@ mod tests {
         let buffers = [&link.input, &link.output, &link.pending_send].map(Vec::capacity);
         let Medium::Socket(socket) = &link.medium else { panic!("it has a socket") };
         let kept = buffers.iter().sum::<usize>() + link.record_bytes + socket.memory_bytes();
-        assert!(kept < frame.len(), "an idle link keeps {kept} bytes");
+        assert!(kept <= kept_bytes_max, "a busy link keeps {kept} bytes");
+        (0..2).for_each(|_| link.trim());
+        assert!(link.memory_bytes() < IDLE_BYTES_MAX, "an idle link keeps {}", link.memory_bytes());
         link.take_in(b"ab", Millis(2));
         assert!(link.decrypt().is_err());
     }
