@@ -10,6 +10,7 @@ mod direct_calls;
 pub mod grants;
 mod groups;
 mod lookups;
+mod overwritten;
 mod pairs;
 mod reads;
 mod scratch;

@@ -351,7 +351,7 @@ pub struct Coordinators {
     pub(super) granted_keys: Vec<(Slot, KeyHash)>,
     /// The keys of this lane that other lanes have locked without reading them, as MSET does. They are prefetched
     /// before they are overwritten.
-    pub(super) overwritten: super::grants::Overwritten,
+    pub(super) overwritten: super::overwritten::Overwritten,
 }
 
 impl Coordinators {

@@ -1,7 +1,6 @@
 //! This module answers each lock request that has got its slots with a *grant*, which carries the requested entries.
 //! Grants to other lanes are built together, so that the cache misses of their keys overlap. Keys that MSET only
-//! overwrites are prefetched later, when their new values arrive, because the lane's other work would push them out
-//! of the CPU caches in the meantime.
+//! overwrites are prefetched later (`overwritten`).
 
 use ringlane_base::{KeyHash, LaneId, Now, Slot};
 use ringlane_hooks::rule::{self, Rule};
@@ -17,34 +16,6 @@ use crate::multi::coordinator::pairs;
 
 /// Pending grants are sent immediately once they, or their keys, reach this number.
 pub const GRANTED_KEYS_MAX: Threshold = Threshold::new(32, 3);
-/// The maximum number of keys that wait to be prefetched before MSET overwrites them, and how many are prefetched at a time.
-const OVERWRITTEN_KEYS_MAX: usize = 512;
-const PREFETCHED_KEYS: usize = 32;
-
-/// The keys that have been granted for overwriting. Their new values arrive in about the same order.
-#[derive(Default)]
-pub(super) struct Overwritten {
-    keys: Vec<(Slot, KeyHash)>,
-    /// How many keys have been prefetched, but not written yet.
-    prefetched: usize,
-}
-
-impl Overwritten {
-    fn add(&mut self, keys: impl Iterator<Item = (Slot, KeyHash)>) {
-        self.keys.extend(keys.take(OVERWRITTEN_KEYS_MAX - self.keys.len()));
-    }
-
-    /// Prefetches further keys, if the next `count` writes reach the end of those that have been prefetched.
-    pub(super) fn prefetch(&mut self, count: usize, store: &Store) {
-        if self.prefetched <= count {
-            let next = self.keys.len().min(PREFETCHED_KEYS.max(count));
-            store.fetch_rest(&mut Asked::default(), &self.keys[..next], |key| *key);
-            self.keys.drain(..next);
-            self.prefetched += next;
-        }
-        self.prefetched = self.prefetched.saturating_sub(count);
-    }
-}
 
 /// Answers a request whose slots are held, now or with the next `send_grants`.
 pub(super) fn answer(state: &mut LaneState, to: LaneId, request: Box<LockRequest>) {
