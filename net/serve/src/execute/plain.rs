@@ -458,17 +458,20 @@ impl<'a> Client<'a> {
             if self.cold.needs_dispatch(store, connection, spec, target, routed.as_ref(), words) {
                 return before(End::NeedsGeneralPath);
             }
-            let (args, database) = (Args::new(words, &[]), options.database);
-            let candidate =
-                Candidate { spec, args, routed: *routed, database, level: Level::Async };
+            let args = Args::new(words, &[]);
+            let candidate = || {
+                let (routed, database) = (*routed, options.database);
+                Candidate { spec, args, routed, database, level: Level::Async }
+            };
             match target {
                 Target::Here
-                    if !has_obstacles || candidate.obstacle(store, self.tasks).is_none() => {}
+                    if !has_obstacles || candidate().obstacle(store, self.tasks).is_none() => {}
                 Target::Lane(lane)
                     if (is_diverted || connection.session.port_kind != PortKind::Lane)
                         && lane != LaneId::NOBODY =>
                 {
                     if self.owed_limit <= 1
+                        && commands.get(done + 1).is_some_and(|it| it.source == self.source)
                         && self.router.is_none()
                         && connection.session.port_kind != PortKind::Lane
                         && let Some(run) = self.forward_run(
