@@ -7,7 +7,7 @@ use ringlane_hooks::rule::{self, Rule};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::slots::keys::{KeyList, Need};
 use ringlane_message::slots::{Answer, Grant, LockRequest};
-use ringlane_store::{AccessOptions, Asked, Store};
+use ringlane_store::{AccessOptions, Asked};
 
 use crate::cold::fetches::Fetcher;
 use crate::cold::grant_holds::{ColdGrant, GrantHolds, export};
