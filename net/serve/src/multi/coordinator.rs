@@ -308,7 +308,8 @@ impl LaneState {
         coordinator: &mut Coordinator,
         mut attempted: impl FnMut(LaneId) -> Option<Attempted>,
     ) {
-        if coordinator.holds_messages && !coordinator.serves {
+        if !coordinator.serves {
+            // Once its keys are free, their lanes send the notifications of later commands.
             self.publish_notices();
             coordinator.published.drain(..).for_each(|(_, it)| self.publish_for_script(it));
         }

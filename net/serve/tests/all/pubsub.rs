@@ -458,6 +458,31 @@ fn a_message_for_thousands_of_listeners_goes_in_slices_and_in_order() {
 }
 
 #[test]
+fn the_notices_of_a_write_to_several_lanes_precede_those_of_the_next_write_to_its_keys() {
+    let settings = [("notify-keyspace-events", "KA"), ("consolidate-lanes", "no")];
+    let server = Running::with(3, &settings);
+    let (mut listener, mut clients) = (server.client(), [(); 4].map(|()| server.client()));
+    listener.say("PSUBSCRIBE __keyspace@0__:k*");
+    for _ in 0..100 {
+        for (number, client) in clients.iter_mut().enumerate() {
+            let keys = (0..50).map(|it| format!("k{number}.{it}"));
+            let write = |key: String| {
+                [encode(&["MSET", &key, "1", &format!("x{key}"), "1"]), encode(&["DEL", &key])]
+            };
+            client.send(&keys.flat_map(write).flatten().collect::<Vec<u8>>());
+        }
+        for client in &mut clients {
+            assert!((0..100).all(|_| !client.reply().starts_with('-')));
+        }
+        let mut written = std::collections::HashSet::new();
+        for notice in (0..400).map(|_| listener.reply()) {
+            let channel = notice.lines().nth(6).expect("it has four parts").to_owned();
+            assert_eq!(written.insert(channel), notice.ends_with("set\r\n"), "{notice}");
+        }
+    }
+}
+
+#[test]
 fn keyspace_notices_are_published_as_the_setting_says() {
     on_each_number_of_lanes(|server| {
         let mut client = server.client();
