@@ -43,10 +43,11 @@ pub enum Stop {
 
 /// The outcome of dispatching a command.
 pub enum Dispatched {
-    /// It has been answered, queued or sent on. The caller adds it to the statistics if its target is this lane or
+    /// It has been answered or sent on. The caller adds it to the statistics if its target is this lane or
     /// several lanes.
     Done,
-    /// It runs under a coordinator, is paused or waits for cold values. It is added to the statistics once it has run.
+    /// It runs under a coordinator, is paused, waits for cold values or EXEC, or has been refused. It is added to the
+    /// statistics only once it has run.
     CountedLater,
     /// It waits for a slot, a helper thread or the disk, so later commands could overtake it. It is added to the
     /// statistics once it has run.

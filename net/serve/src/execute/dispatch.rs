@@ -224,7 +224,7 @@ impl LaneState {
         if is_muted {
             self.clients.unmute(call.connection);
         }
-        dispatched.unwrap_or(Dispatched::Done)
+        dispatched.unwrap_or(Dispatched::CountedLater)
     }
 
     /// Returns the options with which a command runs now, or None if it has been refused or queued for EXEC.

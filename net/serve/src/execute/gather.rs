@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
-use ringlane_command::{Args, Merge, Reply};
+use ringlane_command::{Args, Merge, Reply, table};
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::{Answer, Answers};
@@ -211,6 +211,9 @@ fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, re
         if is_miss { Reads { hits: 0, misses: others } } else { Reads { hits: others, misses: 0 } };
     state.store.count_hot_reads(&key.as_key(), class, reads);
     state.metrics.stats.hot_copy_hits += others;
+    if let Some(get) = reply.bytes.starts_with(b"-").then(|| table::find(b"get")).flatten() {
+        (0..others).for_each(|_| state.metrics.stats.failed(get.id, &reply.bytes));
+    }
     for (connection, sequence) in places {
         state.fill_place(connection, sequence, &reply, reply.whole());
     }

@@ -752,7 +752,33 @@ fn errors_are_counted_by_code_and_by_command() {
     client.say("AUTH secret");
     let errors = client.say("INFO errorstats");
     assert!(errors.contains("errorstat_NOAUTH:count=1") && errors.contains("errorstat_WRONGPASS:"));
-    assert!(client.say("INFO commandstats").contains("rejected_calls=1"), "{errors}");
+    let stats = client.say("INFO commandstats");
+    assert!(
+        stats.contains("cmdstat_get:calls=0,") && stats.contains("rejected_calls=1"),
+        "{stats}"
+    );
+}
+
+#[test]
+fn a_refused_command_is_no_call_and_each_failed_read_of_a_hot_key_is_one() {
+    for lanes in LANES {
+        let server = Running::with(lanes, &[]);
+        let mut client = server.client();
+        let keys = ["a", "b", "c", "d"];
+        client.say("ACL SETUSER default -decr");
+        for key in keys {
+            client.call(&["RPUSH", key, "element"]);
+            assert!(client.call(&["DECR", key]).starts_with("-NOPERM"));
+        }
+        for key in keys.repeat(20) {
+            client.send(&encode(&["GET", key]).repeat(100));
+            assert!((0..100).all(|_| client.reply().starts_with("-WRONGTYPE")));
+        }
+        assert!(info(&mut client, "commandstats", "cmdstat_decr").starts_with("calls=0,"));
+        let get = info(&mut client, "commandstats", "cmdstat_get");
+        assert!(get.ends_with(",failed_calls=8000"), "{lanes} lanes: {get}");
+        assert_eq!(info(&mut client, "errorstats", "errorstat_WRONGTYPE"), "count=8000");
+    }
 }
 
 #[test]
