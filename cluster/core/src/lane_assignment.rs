@@ -133,7 +133,10 @@ fn first_lane(nodes: &[NodeId], all: &Nodes) -> usize {
 pub(crate) fn even_out(shards: &[Vec<Place>], table: &Topology) -> Vec<Vec<Place>> {
     let nodes: BTreeSet<NodeId> = shards.iter().flatten().map(|place| place.0).collect();
     let lanes = |node| (0..lanes_of(node, table)).map(move |lane| (node, LaneId(lane as u16)));
-    let places: Vec<Place> = nodes.into_iter().flat_map(lanes).collect();
+    // The table does not check that a member's lane exists.
+    let places: BTreeSet<Place> =
+        nodes.into_iter().flat_map(lanes).chain(shards.concat()).collect();
+    let places = Vec::from_iter(places);
     let number = |place: &Place| places.binary_search(place).expect("every lane is listed");
     let held: Vec<Vec<usize>> = shards.iter().map(|it| it.iter().map(number).collect()).collect();
     let mut first = 0;
@@ -182,4 +185,15 @@ fn trade_remainders(
     held = ring::choose_primaries(held, &quotas);
     held.truncate(shards);
     held
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_on_a_lane_that_its_node_lacks_keeps_its_place() {
+        let shards = [vec![(NodeId(1), LaneId(7)), (NodeId(2), LaneId(0))]];
+        assert_eq!(even_out(&shards, &Topology::default()), shards);
+    }
 }
