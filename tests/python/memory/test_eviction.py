@@ -139,7 +139,7 @@ def test_only_a_cache_that_evicts_gives_back_the_pages_that_the_start_has_needed
 @pytest.mark.skipif(not MISSES.exists(), reason="perf/misses is not built: scripts/test build")
 def test_the_tools_report_misses_by_requests_and_by_bytes(tmp_path):
     def results(*command):
-        subprocess.run([*command, "--json", tmp_path / "result.json"], check=True, capture_output=True)
+        subprocess.run([*command, "--json", tmp_path / "result.json"], check=True)
         return json.loads((tmp_path / "result.json").read_text())["results"]
 
     keys = random.Random(1).choices(range(10_000), [(rank + 1) ** -0.8 for rank in range(10_000)], k=30_000)
