@@ -79,7 +79,9 @@ def test_the_plan_names_what_each_node_takes(changes, links, files, cores):
     assert (node["request-links"], node["replication-links"], node["open-files"]) == (*links, files)
     assert node["idle-cpu-cores"] == pytest.approx(cores)
     assert node["idle-memory-bytes"] == 15e6 + lanes * (5e6 + 256 * 1024 + 1024 * (lanes - 1))
-    assert node["link-memory-bytes"] == 1024 * (192 * links[0] + 768 * links[1] + lanes**2 * (found["nodes"] - 1))
+    assert node["link-memory-bytes"] == 1024 * (
+        192 * links[0] + 768 * links[1] + lanes**2 * (found["nodes"] - 1)
+    )
 
 
 @pytest.mark.parametrize("zones", [1, 3])
