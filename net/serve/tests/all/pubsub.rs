@@ -458,7 +458,7 @@ fn a_message_for_thousands_of_listeners_goes_in_slices_and_in_order() {
 }
 
 #[test]
-fn the_notices_of_a_write_to_several_lanes_precede_those_of_the_next_write_to_its_keys() {
+fn the_notices_of_a_write_to_several_lanes_keep_their_place_among_those_of_a_key() {
     let settings = [("notify-keyspace-events", "KA"), ("consolidate-lanes", "no")];
     let server = Running::with(3, &settings);
     let (mut listener, mut clients) = (server.client(), [(); 4].map(|()| server.client()));
@@ -467,18 +467,20 @@ fn the_notices_of_a_write_to_several_lanes_precede_those_of_the_next_write_to_it
         for (number, client) in clients.iter_mut().enumerate() {
             let keys = (0..50).map(|it| format!("k{number}.{it}"));
             let write = |key: String| {
-                [encode(&["MSET", &key, "1", &format!("x{key}"), "1"]), encode(&["DEL", &key])]
+                let other = format!("x{key}");
+                [&["INCR", &key][..], &["MSET", &key, "1", &other, "1"], &["DEL", &key]].map(encode)
             };
             client.send(&keys.flat_map(write).flatten().collect::<Vec<u8>>());
         }
         for client in &mut clients {
-            assert!((0..100).all(|_| !client.reply().starts_with('-')));
+            assert!((0..150).all(|_| !client.reply().starts_with('-')));
         }
-        let mut written = std::collections::HashSet::new();
-        for notice in (0..400).map(|_| listener.reply()) {
-            let channel = notice.lines().nth(6).expect("it has four parts").to_owned();
-            assert_eq!(written.insert(channel), notice.ends_with("set\r\n"), "{notice}");
+        let mut events = std::collections::HashMap::<String, String>::new();
+        for notice in (0..600).map(|_| listener.reply()) {
+            let lines: Vec<&str> = notice.lines().collect();
+            *events.entry(lines[6].to_owned()).or_default() += &lines[8][..1];
         }
+        assert!(events.values().all(|initials| initials == "isd"), "{events:?}");
     }
 }
 

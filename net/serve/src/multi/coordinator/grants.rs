@@ -92,6 +92,10 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
         Some(key) => state.storage.fetches.grant_holds().add(key, hold),
         None => hold.release(&mut state.store),
     }
+    if to != state.lane {
+        // The coordinator's lane sends the notifications of its command, which must follow those of earlier ones.
+        state.publish_notices();
+    }
     let grant = Grant {
         touched,
         ready,
