@@ -219,4 +219,15 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn lasting_saturation_doubles_the_lanes_with_each_tick_once_cores_are_free() {
+        let (mut load, gathering) = (LightLoad::new(Mode::ByLoad), Gathering::new(6));
+        let saturated = Load { commands_per_second: 1000, percent: 100, is_saturated: true };
+        gathering.publish(LaneId(0), saturated, 0);
+        for (idle_percent, lanes) in [(0, 1), (49, 1), (500, 2), (500, 4), (500, 6), (500, 6)] {
+            load.try_lanes(&gathering, idle_percent, 6);
+            assert_eq!(gathering.lanes(), lanes, "with {idle_percent}% idle");
+        }
+    }
 }
