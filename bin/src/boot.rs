@@ -231,12 +231,14 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
     let socket = server.unix_socket().map(|path| path.display().to_string());
     let tls_addresses = server.tls_addresses().iter().map(|address| format!("{address} (TLS)"));
     let addresses = server.addresses().iter().map(ToString::to_string).chain(tls_addresses);
-    let addresses = addresses.chain(socket.clone()).collect::<Vec<_>>().join(" ");
+    let start = settings.start();
+    let memcached_socket = start.memcached_socket.as_ref().map(|it| it.path.display().to_string());
+    let addresses = addresses.chain(socket.clone()).chain(memcached_socket.clone());
+    let addresses = addresses.collect::<Vec<_>>().join(" ");
     let list = |ports: &[u16]| {
         ports.iter().filter(|port| **port > 0).map(u16::to_string).collect::<Vec<_>>().join(",")
     };
     let lane_ports = list(server.lane_ports());
-    let start = settings.start();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         commit = env!("SOURCE_COMMIT"),
@@ -266,7 +268,9 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
     });
     let field = |name, port: Option<u16>| port.map_or(String::new(), |it| format!(" {name}={it}"));
     let [plain_port, tls_port] = server.memcached_ports();
-    let memcached = field("memcached-port", plain_port) + &field("memcached-tls-port", tls_port);
+    let memcached = field("memcached-port", plain_port)
+        + &field("memcached-tls-port", tls_port)
+        + &memcached_socket.map_or(String::new(), |path| format!(" memcached-unixsocket={path}"));
     let socket = socket.map_or(String::new(), |path| format!(" unixsocket={path}"));
     let _ =
         writeln!(output, "ready port={port} lane-ports={lane_ports}{http}{tls}{memcached}{socket}")

@@ -10,12 +10,13 @@ use super::survey::{Node, Survey};
 use crate::cluster::report;
 
 /// If these differ between nodes, the cluster behaves differently after a failover, or depending on the node.
-const SAME_ON_ALL_NODES: [&str; 20] = [
+const SAME_ON_ALL_NODES: [&str; 21] = [
     "maxmemory-policy",
     "evict-on-shutdown",
     "relieve-slow-nodes",
     "abandon-shards-after",
     "primary-timeout",
+    "split-transactions",
     "appendonly",
     "appendfsync",
     "save",

@@ -89,7 +89,9 @@ impl Node {
     }
 
     pub fn serves_memcached(&self) -> bool {
-        self.has_port("memcached-port") || self.has_port("memcached-tls-port")
+        self.has_port("memcached-port")
+            || self.has_port("memcached-tls-port")
+            || !self.setting("memcached-unixsocket").is_empty()
     }
 
     pub fn is_in_cluster(&self) -> bool {

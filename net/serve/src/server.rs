@@ -13,7 +13,7 @@ use ringlane_base::{HashSeed, Owners};
 use ringlane_disk::cold;
 use ringlane_disk::load::{LogLoad, LogReplay};
 use ringlane_io::clock;
-use ringlane_io::listeners::{Listener, Listeners, PortKind};
+use ringlane_io::listeners::{Listener, Listeners, PortKind, SpecialPort};
 use ringlane_io::ring::{Depth, IoBackend};
 use ringlane_memory::controller;
 use ringlane_message::block::Block;
@@ -59,8 +59,8 @@ const STRIPES_VARIABLE: &str = "RINGLANE_TEST_STRIPES";
 pub enum StartError {
     /// The port that this setting chooses could not be opened at this address.
     Listen { setting: &'static str, port_kind: PortKind, address: SocketAddr, source: io::Error },
-    /// No Unix socket at this path.
-    Socket { path: PathBuf, source: io::Error },
+    /// The Unix socket that this setting names could not be opened.
+    Socket { setting: &'static str, path: PathBuf, source: io::Error },
     /// The lane ports would exceed 65535.
     LanePorts { setting: &'static str, base: u16, lanes: usize },
     /// A ring of a lane or of its executor could not be made.
@@ -99,9 +99,9 @@ impl fmt::Display for StartError {
                 ),
                 _ => write!(formatter, "cannot listen on {address}: {source}"),
             },
-            Self::Socket { path, source } => write!(
+            Self::Socket { setting, path, source } => write!(
                 formatter,
-                "cannot listen on the Unix socket {}: {source}; choose another with --unixsocket",
+                "cannot listen on the Unix socket {}: {source}; choose another with --{setting}",
                 path.display()
             ),
             Self::LanePorts { setting, base, lanes } => {
@@ -239,7 +239,7 @@ pub fn start_unloaded(
     let start = settings.start();
     let (plain, tls) = Ports::open(&start)?;
     let cold_files = open_cold_files(&start)?;
-    let unix = open_unix_socket(&start)?;
+    let unix = open_unix_sockets(&start)?;
     let Backend { io, threads, uring_error } = start_threads(&start, settings.live().maxmemory)?;
     let mut shared = new_shared(&start, hash_seed, &plain, &tls, io);
     shared.uring_error = uring_error;
@@ -488,17 +488,24 @@ fn start_cold_threads(files: cold::Files, shared: &Arc<Shared>) -> io::Result<()
     Ok(())
 }
 
-fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartError> {
-    let open = |socket: &UnixSocket| {
-        Listener::open_unix(
-            &socket.path,
-            socket.group.as_deref(),
-            socket.permissions,
-            start.tcp_backlog,
-        )
-        .map_err(|source| StartError::Socket { path: socket.path.clone(), source })
-    };
-    start.unix_socket.as_ref().map(open).transpose()
+fn open_unix_sockets(start: &StartSettings) -> Result<Vec<Listener>, StartError> {
+    let mut listeners = Vec::new();
+    for (setting, socket, special) in [
+        ("unixsocket", &start.unix_socket, None),
+        ("memcached-unixsocket", &start.memcached_socket, Some(SpecialPort::Memcached)),
+    ] {
+        let Some(UnixSocket { path, permissions, group }) = socket else { continue };
+        let opened = if special.is_some() && start.unix_socket == start.memcached_socket {
+            Err(io::Error::other("unixsocket has the same path"))
+        } else {
+            Listener::open_unix(path, group.as_deref(), *permissions, start.tcp_backlog)
+        };
+        let mut listener =
+            opened.map_err(|source| StartError::Socket { setting, path: path.clone(), source })?;
+        listener.special = special;
+        listeners.push(listener);
+    }
+    Ok(listeners)
 }
 
 /// The I/O backend, and the lanes' threads that use it.

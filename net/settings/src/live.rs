@@ -134,6 +134,7 @@ pub struct LiveSettings {
     /// 0 means never.
     pub forget_after_seconds: u32,
     pub balances_load: bool,
+    pub splits_transactions: bool,
     pub evicts_on_shutdown: bool,
     pub relieves_slow_nodes: bool,
     /// 0 means never.
@@ -259,6 +260,7 @@ pub struct StartSettings {
     pub http_tls: bool,
     pub acl_file: Option<PathBuf>,
     pub unix_socket: Option<UnixSocket>,
+    pub memcached_socket: Option<UnixSocket>,
     pub tcp_backlog: u32,
     /// None: no HTTP.
     pub http: Option<HttpPort>,
@@ -401,7 +403,8 @@ fn pack_limits(values: &Values) -> PackLimits {
 
 /// As in Redis, port 0 together with a Unix socket disables TCP.
 fn listens_on_tcp(values: &Values) -> bool {
-    main_port(values) != 0 || values.text(Id::Unixsocket).is_empty()
+    main_port(values) != 0
+        || [Id::Unixsocket, Id::MemcachedUnixsocket].iter().all(|id| values.text(*id).is_empty())
 }
 
 fn main_port(values: &Values) -> u16 {
@@ -601,6 +604,7 @@ impl LiveSettings {
             closes_when_down: values.flag(Id::ClusterCloseWhenDown),
             link_compression: values.flag(Id::LinkCompression),
             forget_after_seconds: values.integer(Id::ForgetAfter) as u32,
+            splits_transactions: values.flag(Id::SplitTransactions),
             balances_load: values.flag(Id::BalanceLoad),
             evicts_on_shutdown: values.flag(Id::EvictOnShutdown),
             relieves_slow_nodes: values.flag(Id::RelieveSlowNodes),
@@ -698,11 +702,9 @@ impl StartSettings {
         let text = |id| Some(values.text(id)).filter(|text| !text.is_empty());
         let path = |id| values.path(id);
         let permissions = u32::from_str_radix(values.text(Id::Unixsocketperm), 8);
-        let unix_socket = path(Id::Unixsocket).map(|path: PathBuf| UnixSocket {
-            path,
-            permissions: permissions.ok().filter(|permissions| *permissions > 0),
-            group: text(Id::Unixsocketgroup).map(str::to_owned),
-        });
+        let permissions = permissions.ok().filter(|permissions| *permissions > 0);
+        let group = || text(Id::Unixsocketgroup).map(str::to_owned);
+        let socket = |id| path(id).map(|path| UnixSocket { path, permissions, group: group() });
         let (Value::Addresses(bind), Value::Cores(cores)) =
             (values.value(Id::Bind), values.value(Id::Cores))
         else {
@@ -724,7 +726,8 @@ impl StartSettings {
                 || values.integer(Id::LanePortBase) != 0,
             http_tls: values.flag(Id::HttpTls),
             acl_file: path(Id::Aclfile),
-            unix_socket,
+            unix_socket: socket(Id::Unixsocket),
+            memcached_socket: socket(Id::MemcachedUnixsocket),
             tcp_backlog: values.integer(Id::TcpBacklog) as u32,
             http: HttpPort::of(values, port),
             lanes: values.integer(Id::Lanes) as usize,

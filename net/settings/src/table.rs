@@ -206,17 +206,19 @@ settings! {
     Bind "bind" Network Start Addresses, Fixed("127.0.0.1 -::1"),
         "Sets the addresses to listen on. `*` means every IPv4 address and `::*` every IPv6 address. An address with a leading `-` is skipped if the host does not have it. With `join` and a password, the default is every address";
     Port "port" Network Start Integer { min: 0, max: 65535 }, Fixed("6379"),
-        "Sets the main port, which accepts any key. With 0 the system chooses a port and the server prints it, or no port is opened if `unixsocket` or `tls-port` is set";
+        "Sets the main port, which accepts any key. With 0 the system chooses a port and the server prints it, or no port is opened if `unixsocket`, `memcached-unixsocket` or `tls-port` is set";
     Unixsocket "unixsocket" Network Start Text, Fixed(""),
         "Sets the path of a Unix socket that accepts any key, like the main port. If it is empty, no socket is opened";
     Unixsocketperm "unixsocketperm" Network Start Permissions, Fixed("0"),
-        "Sets the permissions of the Unix socket in octal, such as 770. With 0 the umask decides";
+        "Sets the permissions of the Unix sockets in octal, such as 770. With 0 the umask decides";
     Unixsocketgroup "unixsocketgroup" Network Start Text, Fixed(""),
-        "Sets the group that owns the Unix socket, by name or number. If it is empty, the group of the process owns it";
+        "Sets the group that owns the Unix sockets, by name or number. If it is empty, the group of the process owns them";
     MemcachedPort "memcached-port" Network Start Port, Fixed("0"),
         "Sets the port for memcached's protocols, usually 11211, at the addresses of the main port. 0 disables it, and `auto` lets the system choose";
     MemcachedTlsPort "memcached-tls-port" Network Start Port, Fixed("0"),
         "Sets the port for memcached's protocols with TLS. 0 disables it, and `auto` lets the system choose";
+    MemcachedUnixsocket "memcached-unixsocket" Network Start Text, Fixed(""),
+        "Sets the path of a Unix socket for memcached's protocols. If it is empty, no socket is opened";
     MemcachedItemMax "memcached-item-max" Network Live Memory { min: 1024, max: 512 * MB }, Fixed("1mb"),
         "Limits the size of a value that is written through a memcached port";
     MemcachedClass "memcached-class" Network Live Text, Fixed(""),
@@ -271,6 +273,8 @@ settings! {
         "Lists the nodes of the cluster as host or host:port, with their main ports, separated by commas or spaces. A name may resolve to several nodes. Use the same list on every node. If it is empty, the server runs standalone";
     Layout "layout" Cluster Start Choice(|| vec!["spread", "single"]), Fixed("spread"),
         "Selects the layout of a new cluster. With `spread` every node is the primary of some shards. With `single` one node is the primary of all keys and behaves like a standalone server. A node that joins a cluster adopts its layout, which `ringlane cluster layout` changes";
+    SplitTransactions "split-transactions" Cluster Live Flag, Fixed("no"),
+        "Lets the main port of the layout `spread` run a transaction over several slots if it has no WATCH. The transaction is then atomic only within each slot. Give all nodes the same value";
     RolePort "role-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
         "Sets a port that behaves as a Redis primary or replica does, for the layout `single`. A replica answers writes there with READONLY, and the Sentinel port names this port instead of the main port. It speaks TLS if the server has only TLS ports. 0 disables it";
     SentinelPort "sentinel-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
@@ -545,7 +549,7 @@ settings! {
     Pidfile "pidfile" Process Start Text, Fixed(""),
         "Sets the file that holds the process id while the server runs. If it is empty, no file is written";
     Dir "dir" Process Start Text, Fixed("./"),
-        "Sets the directory for snapshots and the journal, and for relative paths in `cold-dir`, `logfile`, `pidfile`, `unixsocket`, `aclfile` and the TLS settings. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
+        "Sets the directory for snapshots and the journal, and for relative paths in `cold-dir`, `logfile`, `pidfile`, `unixsocket`, `memcached-unixsocket`, `aclfile` and the TLS settings. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
     ShutdownTimeout "shutdown-timeout" Process Live ClampedInteger { min: 0, max: SECONDS_MAX }, Fixed("10"),
         "Sets how many seconds a cluster node may take at shutdown to hand over its primaries and to make sure that other nodes have all its data. With 0 it stops at once";
 
