@@ -352,3 +352,59 @@ for (const kind of STANDALONE) {
     await until(t, async () => await cache.getOrCompute('key', () => 1) === await cache.getOrCompute('key', () => 2))
   })
 }
+
+/** On a slow machine, the first time limit can end before the client has tried to connect. */
+function untilRefusalIsNamed (t, cache, refusing) {
+  const refusal = new RegExp(`ECONNREFUSED 127.0.0.1:(${refusing.join('|')})`)
+  return until(t, () => cache.invalidate({ keys: ['key'] }).then(() => false, error => refusal.test(error.message)))
+}
+
+for (const kind of KINDS) {
+  check(`${kind} names the address and the refusal of a wrong port`, async t => {
+    const port = await freePort()
+    const { client, close, connected } = open(kind, { standalone: port, cluster: port, sentinel: port })
+    connected?.catch(() => {})
+    t.after(close)
+    await untilRefusalIsNamed(t, new Cache(client, { timeout: '50ms' }), [port])
+  })
+
+  check(`${kind} names the address and the refusal of a stopped cache`, async t => {
+    const sentinel = await freePort()
+    const stopped = await start({ 'sentinel-port': sentinel })
+    const at = { standalone: stopped.port, cluster: stopped.port, sentinel }
+    let cache
+    try {
+      cache = await connect(t, kind, { at, timeout: '50ms', onError: () => {} })
+      await until(t, () => cache.set('key', 1))
+    } finally {
+      await stopped.kill()
+    }
+    await untilRefusalIsNamed(t, cache, [stopped.port, sentinel, ...stopped.lanePorts])
+  })
+}
+
+for (const kind of KINDS.filter(it => it.startsWith('ioredis'))) {
+  check(`${kind} names a refusal without a listener for errors, and still prints its own`, async t => {
+    const { mock } = t.mock.method(console, 'error', () => {})
+    const port = await freePort()
+    const { client, close } = open(kind, { standalone: port, cluster: port, sentinel: port })
+    t.after(close)
+    await untilRefusalIsNamed(t, new Cache(client.removeAllListeners('error'), { timeout: '50ms' }), [port])
+    await until(t, () => mock.callCount())
+  })
+}
+
+check('caches share their listeners, and forget a refusal once the client has connected', async t => {
+  const port = await freePort()
+  const { client, close } = open('ioredis6-standalone', { standalone: port })
+  t.after(close)
+  const caches = Array.from({ length: 20 }, () => new Cache(client, { timeout: '50ms' }))
+  assert.equal(client.listenerCount('node error'), 1)
+  await untilRefusalIsNamed(t, caches[0], [port])
+  const late = await start({ port })
+  t.after(() => late.kill())
+  await until(t, () => client.status === 'ready')
+  // The command waits behind this one, which blocks.
+  client.blpop('list', 0).catch(() => {})
+  await assert.rejects(caches[1].invalidate({ keys: ['key'] }), /no reply in time$/)
+})

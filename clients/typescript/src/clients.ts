@@ -1,4 +1,5 @@
 // Gives one interface to the clients of ioredis and node-redis. It imports neither, so an application needs only its own.
+import { Connections } from './connections.js'
 import type { Client } from './types.js'
 
 type Bytes = string | Buffer
@@ -8,6 +9,7 @@ export interface Adapter {
   prefix: Buffer
   /** Whether the client will not connect unless the application tells it to. */
   isClosed: () => boolean
+  connections: Connections
   /** Sends a command to the node of `key`, and returns a reply with Buffers. It calls `onSent` for each transmission. */
   call: (words: Bytes[], key: Buffer | undefined, onSent: () => void) => Promise<unknown>
 }
@@ -62,18 +64,22 @@ function ioredis (client: Ioredis): Adapter {
     }
     return client.callBuffer.call({ options: {}, sendCommand }, ...words)
   }
-  return { prefix: Buffer.from(client.options.keyPrefix ?? ''), isClosed: () => client.status === 'end', call }
+  const connections = Connections.of(client)
+  return { prefix: Buffer.from(client.options.keyPrefix ?? ''), isClosed: () => client.status === 'end', connections, call }
 }
 
 function nodeRedis (client: NodeRedis): Adapter {
+  const connections = Connections.of(client)
   const call: Adapter['call'] = (words, key, onSent) => {
     if ('masters' in client) return client.sendCommand(key, false, words, RAW)
     const send = (target: NodeRedis): Promise<unknown> => {
+      // The Sentinel client of version 5 does not pass on the errors of its connection to the primary.
+      if (target !== client) connections.include(target)
       onSent()
       return target.sendCommand(words, RAW)
     }
     // Only a Sentinel client repeats a command whose connection broke.
     return '_execute' in client ? client._execute(false, send) : send(client)
   }
-  return { prefix: Buffer.from(client._keyPrefix ?? ''), isClosed: () => client.isOpen === false, call }
+  return { prefix: Buffer.from(client._keyPrefix ?? ''), isClosed: () => client.isOpen === false, connections, call }
 }

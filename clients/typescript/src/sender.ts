@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Word } from './arguments.js'
 import { type Adapter, adapt } from './clients.js'
+import type { Failure } from './connections.js'
 import { BRIEF_MS, Health } from './health.js'
 import { type Client, UnavailableError, UnknownOutcomeError } from './types.js'
 
@@ -35,6 +36,8 @@ export async function pause (began: number): Promise<void> {
 export class Sender {
   readonly #health: Health
   readonly #adapter: Adapter
+  /** A failure to connect that an answer has followed, so that it explains no later command. */
+  #pastFailure: Failure | undefined
 
   constructor (client: Client, timeoutMs: number) {
     this.#adapter = adapt(client)
@@ -64,7 +67,8 @@ export class Sender {
     const health = this.#health
     const { answers, isDown } = health
     const timeoutMs = health.admit(isOptional)
-    if (timeoutMs === undefined) throw new SkippedError(`the cache is down, so ${words[0]} was not sent`)
+    const pastFailure = this.#pastFailure
+    if (timeoutMs === undefined) throw new SkippedError(this.#explained(`the cache is down, so ${words[0]} was not sent`, pastFailure))
     const began = performance.now()
     let isInDoubt = false
     for (;;) {
@@ -76,7 +80,7 @@ export class Sender {
       } catch (cause) {
         const message = messageOf(cause)
         if (isRefusal(message, words)) {
-          health.noteAnswer()
+          this.#noteAnswer()
           if (cause instanceof Error && message.startsWith('ERR unknown command')) cause.message += ' (the server is not Ringlane, which this package needs)'
           throw cause
         }
@@ -90,9 +94,9 @@ export class Sender {
           if (performance.now() - began < timeoutMs) continue
           health.noteTimeout(answers)
         }
-        throw new UnavailableError(`the cache did not confirm ${words[0]}: ${message}`, { cause })
+        throw new UnavailableError(this.#explained(`the cache did not confirm ${words[0]}: ${message}`, pastFailure), { cause })
       }
-      health.noteAnswer()
+      this.#noteAnswer()
       // If the first transmission was applied, the second reports a conflict, and the caller would make its change twice.
       if (words[0] === 'SET' && reply === null && (isInDoubt || transmissions > 1)) {
         throw new UnknownOutcomeError(`the write of '${key}' may have been applied; read the key to find out`)
@@ -105,12 +109,24 @@ export class Sender {
   async #follow (attempt: unknown, words: Word[], onLate: Request['onLate']): Promise<void> {
     try {
       const reply = await attempt
-      this.#health.noteAnswer()
+      this.#noteAnswer()
       await onLate?.(reply)
     } catch (cause) {
       this.#health.unanswered.delete(attempt)
-      if (isRefusal(messageOf(cause), words)) this.#health.noteAnswer()
+      if (isRefusal(messageOf(cause), words)) this.#noteAnswer()
     }
+  }
+
+  #noteAnswer (): void {
+    this.#health.noteAnswer()
+    this.#pastFailure = this.#adapter.connections.failure
+  }
+
+  /** Adds the client's latest failure to connect, unless that was over before the command began. */
+  #explained (message: string, pastFailure: Failure | undefined): string {
+    const { failure } = this.#adapter.connections
+    const isNews = failure && failure !== pastFailure && !message.includes(failure.message)
+    return isNews ? `${message}; the client's last error was: ${failure.message}` : message
   }
 }
 
