@@ -10,11 +10,12 @@ from kinds import HOST
 
 
 class Proxy(socketserver.ThreadingTCPServer):
+    allow_reuse_address = True
     daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, upstream_port):
-        super().__init__((HOST, 0), None)
+    def __init__(self, upstream_port, port=0):
+        super().__init__((HOST, port), None)
         self.upstream_port, self.port = upstream_port, self.server_address[1]
         self.requests, self.replacements, self.refusals = [], {}, {}
         self._flowing = threading.Event()

@@ -16,12 +16,15 @@ import pytest
 import redis
 import redis.asyncio
 import ringlane
+from redis.backoff import ConstantBackoff
 
 from kinds import HOST, KINDS, connected, is_leased, never, until, wait_for
+from proxy import Proxy
 from support.cluster import PATIENCE_SECONDS, free_port
 from support.server import Server
 
 STANDALONE = ["blocking-standalone", "asyncio-standalone"]
+RETRIES = {"blocking-standalone": redis.retry.Retry, "asyncio-standalone": redis.asyncio.retry.Retry}
 REPLIES = {
     "default": {},
     "RESP2": {"protocol": 2},
@@ -310,6 +313,44 @@ def test_values_are_computed_while_the_cache_is_down_and_all_else_raises(connect
             call()
     with Server(port=port):
         until(lambda: cache.get_or_compute("key", lambda: 1) == cache.get_or_compute("key", lambda: 2))
+
+
+def names_a_refusal(cache, ports):
+    with pytest.raises(ringlane.Unavailable) as raised:
+        cache.invalidate(keys=["key"])
+    text = str(raised.value)
+    return "refused" in text and any(f"{HOST}:{port}" in text for port in ports)
+
+
+@pytest.mark.parametrize("any_kind", [*KINDS, *(f"{it}-valkey" for it in KINDS)])
+def test_a_stopped_cache_is_reported_with_its_address_and_the_refusal(any_kind, caplog):
+    with contextlib.ExitStack() as stack:
+        with Server(sentinel_port=(sentinel_port := free_port())) as server:
+            cache = stack.enter_context(connected(any_kind, server.port, [sentinel_port], timeout="100ms"))
+            until(lambda: cache.set("key", 1))
+        # On a slow machine, the first time limit can end before the client has tried to connect.
+        until(lambda: names_a_refusal(cache, [server.port, sentinel_port, *server.lane_ports]))
+        caplog.clear()
+        until(lambda: cache.get("key") or "refused" in caplog.text)
+
+
+def test_a_wrong_port_is_reported_while_the_client_still_retries(kind):
+    port, options = free_port(), {"retry": RETRIES[kind](ConstantBackoff(3600), 1)}
+
+    def is_reported():
+        with connected(kind, port, client_options=options, timeout="100ms") as cache:
+            return names_a_refusal(cache, [port])
+
+    until(is_reported)
+
+
+def test_a_refusal_is_forgotten_once_the_cache_has_answered(connect, kind, server):
+    cache = connect(kind, {"retry": None}, port := free_port(), timeout="100ms")
+    until(lambda: names_a_refusal(cache, [port]))
+    with Proxy(server.port, port) as proxy:
+        until(lambda: cache.set("key", 1))
+        with proxy.frozen():
+            assert not names_a_refusal(cache, [port])
 
 
 @contextlib.contextmanager

@@ -121,6 +121,23 @@ def test_a_result_that_would_change_is_refused(cache, raw, value):
     assert not raw.exists("key") and cache.cached("key", serializer=pickle)(load)() == [value]
 
 
+@pytest.mark.parametrize(
+    "value", [Login(), {"logins": [Login()]}, ORDER], ids=["model", "nested", "dataclass"]
+)
+def test_a_model_without_an_annotation_is_refused_with_the_remedy(cache, raw, value):
+    for call in [
+        cache.cached("key")(lambda: value),
+        lambda: cache.get_or_compute("key", lambda: value),
+        lambda: cache.set("key", value),
+        lambda: cache.set_if_version("key", value, 0),
+    ]:
+        with pytest.raises(TypeError, match=r"^(Login|Order) .* return annotation .* `-> \1` .* pickle"):
+            call()
+    with pytest.raises(TypeError, match="set is not JSON serializable"):
+        cache.set("key", [{1}, value])
+    assert raw.keys() == []
+
+
 def test_plain_data_that_the_annotation_allows_is_a_hit(cache, raw):
     def load() -> User | dict:
         raise AssertionError

@@ -26,6 +26,12 @@ def run(*command, directory):
     return done.stdout.splitlines()
 
 
+def adapted(text, server):
+    """An example's short time limit would make it fail on a slow machine."""
+    patient = re.sub(r"""(timeout(?:=|: )["'])1s""", rf"\g<1>{PATIENCE_SECONDS}s", text)
+    return patient.replace("6379", str(server.port))
+
+
 def promised(text):
     return re.findall(r"^ *(?:print|console\.log)\(.* (?:#|//) (.*)$", text, re.M)
 
@@ -74,9 +80,7 @@ numbers = [Shop().size, Shop.price(Shop(), 7), Shop().price(id=7), same(7), len(
     "text", [MAIN, BLOCKING, ASYNCIO, DJANGO], ids=["main", "blocking", "asyncio", "django"]
 )
 def test_a_python_example_prints_what_its_comments_say(server, raw, tmp_path, text):
-    assert run(sys.executable, "-c", text.replace("6379", str(server.port)), directory=tmp_path) == promised(
-        text
-    )
+    assert run(sys.executable, "-c", adapted(text, server), directory=tmp_path) == promised(text)
 
 
 def test_the_wheel_has_the_types_of_its_functions(tmp_path):
@@ -132,6 +136,6 @@ def test_the_typescript_example_has_types_and_prints_what_its_comments_say(serve
         // @ts-expect-error
         export const duration = () => cache.getOrCompute('key', () => 1, { ttl: 'soon' })
     """
-    (tmp_path / "example.mts").write_text(TYPESCRIPT.replace("6379", str(server.port)) + unused)
+    (tmp_path / "example.mts").write_text(adapted(TYPESCRIPT, server) + unused)
     run(TSC, *TSC_OPTIONS, "example.mts", directory=tmp_path)
     assert run("node", "example.mjs", directory=tmp_path) == promised(TYPESCRIPT)

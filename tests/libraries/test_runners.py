@@ -68,3 +68,46 @@ def test_a_cache_works_after_a_fork_and_at_exit_and_a_refresh_delays_neither(ser
     """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=PATIENCE_SECONDS)
     assert raw.exists("parent", "child") == 2
+
+
+@pytest.mark.parametrize("is_managed", [True, False], ids=["asyncio.run", "run_until_complete"])
+def test_a_frozen_cache_leaves_no_task_to_report_at_exit(server, raw, is_managed):
+    program = f"""if True:
+        import asyncio, logging, sys, redis.asyncio, ringlane
+        logging.getLogger("ringlane").disabled = True
+        client = redis.asyncio.Redis(port=int(sys.argv[1]))
+        cache, tasks = ringlane.AsyncCache(client, timeout="1h"), []
+
+        async def hold(holds):
+            async with cache.lock("report"):
+                await cache.get_or_compute("held", lambda: holds.set() or asyncio.Future())
+
+        async def main():
+            if {is_managed}:
+                tasks.append(asyncio.create_task(hold(holds := asyncio.Event())))
+                await holds.wait()
+            print(flush=True)
+            input()
+            cache._sender._timeout_seconds = 0.01
+            await cache.get("key")
+
+        if {is_managed}:
+            with asyncio.Runner() as runner:
+                loop = runner.get_loop()
+                runner.run(main())
+            assert not asyncio.all_tasks(loop), asyncio.all_tasks(loop)
+        else:
+            asyncio.new_event_loop().run_until_complete(main())
+    """
+    pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+    with (
+        Proxy(server.port) as proxy,
+        subprocess.Popen([sys.executable, "-c", program, str(proxy.port)], text=True, **pipes) as process,
+    ):
+        try:
+            process.stdout.readline()
+            with proxy.frozen():
+                _, errors = process.communicate("\n", PATIENCE_SECONDS)
+        finally:
+            process.kill()
+    assert (process.returncode, errors) == (0, "")

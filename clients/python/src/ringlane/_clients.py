@@ -7,11 +7,11 @@ from typing import Any, Protocol
 from redis.client import NEVER_DECODE
 
 from ._arguments import Word
+from ._causes import LIBRARIES
 from ._runners import settled
 
 Command = Sequence[Word]
 
-LIBRARIES = ("redis.", "valkey.")
 # Replies stay bytes even with `decode_responses`.
 RAW: dict[str, Any] = {NEVER_DECODE: True}
 CONNECTION_MODULES = tuple(

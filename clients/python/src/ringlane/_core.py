@@ -10,6 +10,7 @@ from ._arguments import TAGS_MAX, Word, escaped, listed, milliseconds, write_opt
 from ._clients import Adapter, AsyncClient, BlockingClient, Command, fields
 from ._fetch import Compute, Fetch
 from ._leases import Leases
+from ._models import dumped
 from ._runners import settled
 from ._sender import Sender, report
 from ._terms import MISSING, Terms, decoded
@@ -51,7 +52,7 @@ class Core:
         if ttl_ms == 0:
             await self.invalidate(keys=[key])
             return True
-        data = self._serializer.dumps(value)
+        data = dumped(self._serializer, value)
         return bool(await self._send_or_fall_back("SET", name, data, *write_options(ttl_ms, tags)))
 
     @overload
@@ -114,7 +115,7 @@ class Core:
         if ttl is not None and milliseconds(ttl) == 0:
             raise ValueError("a versioned value needs a `ttl` above 0, or None for no expiry")
         options = write_options(None if ttl is None else milliseconds(ttl), tags)
-        data = self._serializer.dumps(value)
+        data = dumped(self._serializer, value)
         reply = await self._sender.send("SET", self._prefix + key, data, "IFVERSION", version, *options)
         return None if reply is None else int(reply)
 

@@ -10,7 +10,8 @@ import time
 import types
 from typing import Any
 
-from ._clients import LIBRARIES, RAW, Command, is_a, may_pass, named
+from ._causes import LIBRARIES
+from ._clients import RAW, Command, is_a, may_pass, named
 from ._runners import NoReply, OnLate, ThreadRunner, Work
 
 # A thread takes over after this time, so that a lease that comes too late is still given back.

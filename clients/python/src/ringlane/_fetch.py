@@ -10,6 +10,7 @@ from typing import Any
 
 from ._inheritance import Heir, current_heir
 from ._leases import Leases, Tokens
+from ._models import dumped
 from ._runners import settled
 from ._terms import MISSING, Terms, decoded
 from ._types import Unavailable
@@ -147,8 +148,8 @@ class Fetch:
             self._found.pop(key, None)
             if key not in computed:
                 continue
-            dumped = terms.serializer.dumps(computed[key])
-            data = dumped.encode() if isinstance(dumped, str) else dumped
+            text = dumped(terms.serializer, computed[key])
+            data = text.encode() if isinstance(text, str) else text
             # The caller that computes gets what later callers will get, such as a list for a tuple.
             self._computed[key] = terms.serializer.loads(data)
             tags = heir.added_to(terms.tags(key, computed[key]), key)

@@ -16,6 +16,8 @@ class Health:
         self.unanswered: set[object] = set()
         # While the cache is down, the time before which no read tries it.
         self.probe_at: float | None = None
+        # The text of the client's last error since the last answer.
+        self.last_error: str | None = None
 
     def admit(self, timeout_seconds: float, *, is_optional: bool) -> float | None:
         """The time limit of a command, or None if it is not to be sent."""
@@ -28,7 +30,7 @@ class Health:
 
     def note_answer(self) -> None:
         self.answers += 1
-        self.probe_at = None
+        self.probe_at = self.last_error = None
         self.unanswered.clear()
 
     def note_timeout(self, timeout_seconds: float, *, answers_before: int) -> None:

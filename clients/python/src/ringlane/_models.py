@@ -46,6 +46,30 @@ def attributes(value: Any) -> dict[str, Any]:
     }
 
 
+def dumped(serializer: Serializer, value: Any) -> bytes | str:
+    """Like `serializer.dumps`, but says what to do about a model that `json` refuses."""
+    try:
+        return serializer.dumps(value)
+    except TypeError as error:
+        is_json = serializer is typing.cast(Serializer, json)
+        if not is_json or (model := _refused_model(value)) is None:
+            raise
+        name = type(model).__name__
+        raise TypeError(
+            f"{name} cannot be rebuilt from JSON without a return annotation that names it; use `cached` on a "
+            f"function with one, such as `-> {name}` or `-> list[{name}]`, whose classes are visible in the "
+            "function's module, or pass a serializer such as pickle"
+        ) from error
+
+
+def _refused_model(value: Any) -> Any:
+    """The first object that `json` refuses, if that is a model."""
+    refused: list[Any] = []
+    with contextlib.suppress(TypeError, ValueError):
+        json.dumps(value, default=refused.append)
+    return refused[0] if refused and is_model(refused[0]) else None
+
+
 def serializer_for(function: abc.Callable[..., Any]) -> Serializer:
     try:
         # The annotations of the parameters may name types that only a type checker imports.

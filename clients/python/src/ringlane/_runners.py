@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar, cast
 
+from ._causes import handled_by_task, handled_by_thread
 from ._threads import Job, Threads
 
 T = TypeVar("T")
@@ -26,7 +27,11 @@ THREAD_PAUSE_SECONDS = 0.01
 
 
 class NoReply(TimeoutError):
-    """The time is up, and the attempt goes on without its caller."""
+    """The time is up, and the attempt goes on without its caller. The cause is an error that the client is retrying."""
+
+    def __init__(self, cause: Exception | None = None) -> None:
+        super().__init__()
+        self.__cause__ = cause
 
     def __str__(self) -> str:
         return "there was no reply in time"
@@ -46,8 +51,11 @@ class ThreadRunner:
         # If the caller leaves, the second of the two to reach `first` passes the outcome on.
         done, first = threading.Lock(), threading.Lock()
         done.acquire()
+        worker, cause = None, None
 
         def job() -> None:
+            nonlocal worker
+            worker = threading.get_ident()
             outcomes.append(run(_outcome(work)))
             if first.acquire(blocking=False):
                 done.release()
@@ -62,12 +70,17 @@ class ThreadRunner:
         except RuntimeError:
             return await _outcome(work)
         try:
-            done.acquire(timeout=min(max(deadline - time.monotonic(), 0), threading.TIMEOUT_MAX))
+            # One look could fall between two of the client's pauses, so there is another at half time.
+            for share in (0.5, 1):
+                left = max(deadline - time.monotonic(), 0)
+                if done.acquire(timeout=min(left * share, threading.TIMEOUT_MAX)):
+                    break
+                cause = handled_by_thread(worker) or cause
         except BaseException:
             if not first.acquire(blocking=False):
                 await on_late(outcomes[0])
             raise
-        return NoReply() if first.acquire(blocking=False) else outcomes.pop()
+        return NoReply(cause) if first.acquire(blocking=False) else outcomes.pop()
 
     def repeat(self, seconds: float, work: Work) -> Job:
         """Runs `work` at intervals while it returns true. Returns the function that stops this."""
@@ -98,11 +111,17 @@ class TaskRunner:
 
     async def within(self, seconds: float, work: Work, on_late: OnLate) -> Any:
         loop = asyncio.get_running_loop()
-        done, outcomes = loop.create_future(), []
+        deadline, done, outcomes = loop.time() + seconds, loop.create_future(), []
+        cause: Exception | None = None
+        timer: asyncio.TimerHandle
 
         def wake() -> None:
             if not done.done():
                 done.set_result(None)
+
+        def look() -> None:
+            nonlocal cause, timer
+            cause, timer = handled_by_task(task), loop.call_at(deadline, wake)
 
         async def attempt() -> None:
             outcomes.append(await _outcome(work))
@@ -112,18 +131,26 @@ class TaskRunner:
             await _outcome(lambda: asyncio.wait_for(task, LATE_SECONDS_MAX))
             await on_late(outcomes[0] if outcomes else NoReply())
 
-        task, timer = loop.create_task(attempt()), loop.call_later(seconds, wake)
+        def leave() -> None:
+            # As with daemon threads, it is no mistake if a program ends without waiting for these.
+            it: Any
+            for it in task, _spawn(self._tasks, follow):
+                it._log_destroy_pending = False
+
+        task, timer = loop.create_task(attempt()), loop.call_later(seconds / 2, look)
         try:
             await done
         except asyncio.CancelledError:
-            _spawn(self._tasks, follow)
+            # A loop that shuts down cancels the attempt as well, and would not wait for a new task.
+            if not task.cancelling():
+                leave()
             raise
         finally:
             timer.cancel()
         if outcomes:
             return outcomes.pop()
-        _spawn(self._tasks, follow)
-        return NoReply()
+        leave()
+        return NoReply(handled_by_task(task) or cause)
 
     def repeat(self, seconds: float, work: Work) -> Job:
         async def job() -> None:
@@ -137,6 +164,21 @@ class TaskRunner:
         if has_room := len(self._refreshes) < REFRESHES_MAX:
             _spawn(self._refreshes, work)
         return has_room
+
+
+class PartingRunner:
+    """For a task that cleans up after its cancellation. Its loop may be shutting down, so no attempt outlives it."""
+
+    @staticmethod
+    def is_needed() -> bool:
+        task = asyncio.current_task()
+        return bool(task and task.cancelling())
+
+    async def within(self, seconds: float, work: Work, on_late: OnLate) -> Any:
+        try:
+            return await asyncio.wait_for(_outcome(work), seconds)
+        except TimeoutError:
+            return TimeoutError(str(NoReply()))
 
 
 class Stopped(Exception):

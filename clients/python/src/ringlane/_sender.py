@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from ._arguments import Word
+from ._causes import described
 from ._clients import Adapter, Command, is_versioned, may_have_run, may_pass
 from ._direct import DirectRead
 from ._health import BRIEF_SECONDS, Health
-from ._runners import NoReply, OnLate, TaskRunner, ThreadRunner, Work
+from ._runners import NoReply, OnLate, PartingRunner, TaskRunner, ThreadRunner, Work
 from ._types import Unavailable, UnknownOutcome
 from ._warnings import log
 
@@ -18,6 +19,8 @@ PAUSE_SECONDS_MIN = 0.005
 PAUSE_SECONDS_MAX = 0.25
 # The time limit of the only attempt that a `timeout` of 0 allows.
 ONLY_ATTEMPT_SECONDS = 10.0
+# What these commands give back also runs out by itself.
+RELEASES = ("LEASE.END", "UNLOCK")
 
 
 class Skipped(Unavailable):
@@ -115,8 +118,9 @@ class Sender:
         health, answers, was_down = self.health, self.health.answers, self.health.probe_at is not None
         seconds = health.admit(self._timeout_seconds, is_optional=is_optional)
         if seconds is None:
-            raise Skipped(f"the cache is down, so {name!s} was not sent")
+            raise Skipped(_explained(f"the cache is down, so {name!s} was not sent", health.last_error))
         began = time.monotonic() if began is None or was_down else began
+        last_error = None
 
         async def follow(outcome: Any) -> None:
             health.unanswered.discard(work)
@@ -127,12 +131,14 @@ class Sender:
 
         while True:
             left = max(began + seconds - time.monotonic(), BRIEF_SECONDS) if seconds else ONLY_ATTEMPT_SECONDS
-            outcome = await self._runner_for(command).within(left, work, follow)
+            outcome = await self._runner_for(name, command).within(left, work, follow)
             if not may_pass(outcome):
                 health.note_answer()
                 if isinstance(outcome, Exception):
                     raise outcome
                 return outcome
+            if error := outcome.__cause__ if isinstance(outcome, NoReply) else outcome:
+                last_error = health.last_error = described(error)
             if was_down and isinstance(outcome, NoReply):
                 health.unanswered.add(work)
             elif isinstance(outcome, NoReply) or time.monotonic() >= began + seconds:
@@ -140,9 +146,14 @@ class Sender:
             elif repeats and not (was_down and seconds <= BRIEF_SECONDS):
                 await self.pause(began)
                 continue
-            raise Unavailable(f"the cache did not confirm {name!s}: {outcome}") from outcome
+            message = f"the cache did not confirm {name!s}: {described(outcome)}"
+            raise Unavailable(_explained(message, last_error or health.last_error)) from outcome
 
-    def _runner_for(self, command: Command | None) -> DirectRead | TaskRunner | ThreadRunner:
+    def _runner_for(
+        self, name: Word, command: Command | None
+    ) -> DirectRead | PartingRunner | TaskRunner | ThreadRunner:
+        if self._adapter.is_async and name in RELEASES and PartingRunner.is_needed():
+            return PartingRunner()
         if command is None or self._adapter.is_async:
             return self.runner
         return DirectRead.prepare(self._adapter.client, command) or self.runner
@@ -155,3 +166,8 @@ class Sender:
                     await self.send("LEASE.END", command[1], reply[2])
                 elif command[0] == "LOCK" and reply:
                     await self.send("UNLOCK", command[1], reply)
+
+
+def _explained(message: str, last_error: str | None) -> str:
+    is_news = last_error and last_error not in message
+    return f"{message}; the client's last error was: {last_error}" if is_news else message
