@@ -9,6 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { Cluster, Redis } from 'ioredis'
 import { createCluster } from 'redis'
 import { freePort, start } from './server.js'
+import { ADAPTERS, useSocketIo } from './socket-io.js'
 
 let directory, nodes
 before(async () => {
@@ -77,6 +78,10 @@ for (const useReplicas of [false, true]) {
       cluster.destroy()
     }
   })
+}
+
+for (const [title, kind] of Object.entries(ADAPTERS)) {
+  test(`Socket.IO with ${title}`, { timeout: 180_000 }, t => useSocketIo(t, nodes, kind))
 }
 
 test('ioredis and a plain client go through a join and a loss', async () => {
