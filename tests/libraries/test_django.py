@@ -13,6 +13,7 @@ from ringlane.django import RinglaneCache
 
 from kinds import HOST, wait_for
 from support.cluster import PATIENCE_SECONDS, free_port
+from support.nodes import PASSWORD, Cluster
 
 
 @pytest.fixture(params=["location", "sentinel", "cluster"])
@@ -134,6 +135,9 @@ CALLS = [
     ("decr_version", "b"),
     ("adecr_version", "b", 1, 2),
     ("aget_many", ["a", "b", "c"]),
+    ("set_many", {"c": 1, "d": [2]}),
+    ("set_many", {"e": 3, "f": [4]}, None),
+    ("get_many", ["a", "c", "d", "e", "f"]),
     ("delete", "a"),
     ("get", "a", "default"),
     ("delete_many", ["a", "b"]),
@@ -148,14 +152,23 @@ def outcome(cache, method, *args):
         return str(error)
 
 
-def test_every_method_returns_what_djangos_does(backend, server):
-    def outcomes(cache):
-        raced = cache.get_or_set("raced", lambda: cache.set("raced", "theirs") or "mine")
-        return [raced, *(outcome(cache, *call) for call in CALLS)]
+def outcomes(cache):
+    raced = cache.get_or_set("raced", lambda: cache.set("raced", "theirs") or "mine")
+    return [raced, *(outcome(cache, *call) for call in CALLS)]
 
+
+def test_every_method_returns_what_djangos_does(backend, server):
     assert outcomes(backend()) == outcomes(
         RedisCache(f"redis://{HOST}:{server.port}", {"KEY_PREFIX": "shop"})
     )
+
+
+def test_every_method_returns_the_same_at_a_main_port_of_a_sharded_cluster(server, raw, tmp_path):
+    expected = outcomes(RedisCache(f"redis://{HOST}:{server.port}", {}))
+    with Cluster(tmp_path, layout="spread", split_transactions="yes") as cluster:
+        cluster.start_all()
+        for backend in RedisCache, RinglaneCache:
+            assert outcomes(backend(f"redis://:{PASSWORD}@{HOST}:{cluster.ports[0]}", {})) == expected
 
 
 def test_every_change_keeps_tags(backend, raw):

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from support.nodes import PASSWORD, Cluster, connect
 from support.server import PATIENCE_SECONDS
 
 CELERY_APPLICATION = """
@@ -62,6 +63,29 @@ def test_a_celery_worker_with_its_broker_and_results(url, tmp_path):
         sys.path.remove(str(tmp_path))
 
 
+def use_django_cache(cache):
+    cache.clear()
+    cache.set("user:1", {"name": "Ada", "visits": [1, 2]}, timeout=60)
+    assert cache.get("user:1") == {"name": "Ada", "visits": [1, 2]}
+    assert cache.add("user:1", "another") is False
+    cache.set_many({"a": 1, "b": 2})
+    assert cache.get_many(["a", "b", "c"]) == {"a": 1, "b": 2}
+    assert cache.incr("a", 5) == 6
+    assert cache.touch("a", 10)
+    assert cache.get_or_set("d", lambda: "made") == "made"
+    cache.delete_many(["a", "b"])
+    assert cache.get("a") is None
+    # These keys are in many slots. Django writes them in a transaction, with an EXPIRE for each.
+    pages = {f"page:{number}": [number] for number in range(50)}
+    for timeout in [60, None]:
+        cache.set_many(pages, timeout)
+        assert cache.get_many([*pages, "missing"]) == pages
+        cache.delete_many(list(pages)[1:])
+        assert cache.get_many(pages) == {"page:0": [0]}
+    cache.set_many(pages, 0)
+    assert cache.get_many(pages) == {}
+
+
 def test_django_with_its_own_backend_and_with_django_redis(url):
     from django.conf import settings
 
@@ -74,18 +98,7 @@ def test_django_with_its_own_backend_and_with_django_redis(url):
     from django.core.cache import caches
 
     for name in ["default", "other"]:
-        cache = caches[name]
-        cache.clear()
-        cache.set("user:1", {"name": "Ada", "visits": [1, 2]}, timeout=60)
-        assert cache.get("user:1") == {"name": "Ada", "visits": [1, 2]}
-        assert cache.add("user:1", "another") is False
-        cache.set_many({"a": 1, "b": 2})
-        assert cache.get_many(["a", "b", "c"]) == {"a": 1, "b": 2}
-        assert cache.incr("a", 5) == 6
-        assert cache.touch("a", 10)
-        assert cache.get_or_set("d", lambda: "made") == "made"
-        cache.delete_many(["a", "b"])
-        assert cache.get("a") is None
+        use_django_cache(caches[name])
     other = caches["other"]
     assert 0 < other.ttl("user:1") <= 60
     for i in range(50):
@@ -93,6 +106,23 @@ def test_django_with_its_own_backend_and_with_django_redis(url):
     assert other.delete_pattern("page:*") == 50
     with other.lock("only-one", timeout=60):
         assert not other.lock("only-one", timeout=60, blocking=False).acquire(blocking=False)
+
+
+@pytest.mark.standalone
+def test_django_with_its_own_backend_at_the_main_ports_of_a_sharded_cluster(tmp_path):
+    from django.core.cache.backends.redis import RedisCache
+
+    with Cluster(tmp_path, layout="spread", split_transactions="yes") as cluster:
+        cluster.start_all()
+        for port in cluster.ports:
+            cache = RedisCache(f"redis://:{PASSWORD}@127.0.0.1:{port}", {})
+            use_django_cache(cache)
+            pages = {f"page:{number}": number for number in range(50)}
+            with connect(port) as client:
+                for timeout, ttls in [(3600, range(3000, 3601)), (None, [-1])]:
+                    assert cache.set_many(pages, timeout) == []
+                    assert all(client.ttl(cache.make_key(key)) in ttls for key in pages)
+            assert cache.clear() and cache.get_many([*pages, "user:1"]) == {}
 
 
 def test_flask_caching(url):
