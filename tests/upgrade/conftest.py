@@ -38,6 +38,7 @@ APPLIES = {
     "at_protocol_3": lambda binary: speaks_protocol_3(binary) and not speaks_protocol_4(binary),
     "with_backups": speaks_protocol_4,
     "without_flags": lambda binary: speaks_protocol_3(binary) and "--memcached-port" not in help_of(binary),
+    "with_flags": lambda binary: "--memcached-port" in help_of(binary),
     "compatible": speaks_protocol_3,
     "intermediate": lambda binary: not speaks_protocol_3(binary),
     "persistent": lambda binary: "damaged-files" in help_of(binary),

@@ -1,4 +1,4 @@
-"""A release that knows no memcached flags never gets a value that has some."""
+"""A release never gets memcached flags or a form of CAS values that it does not know."""
 
 import pytest
 import redis
@@ -6,12 +6,18 @@ from pymemcache import Client, MemcacheServerError
 
 from support.cluster import until
 from support.deployment import Caller
+from support.memcached import OpenCluster, Wire
 from support.nodes import PASSWORD, Cluster, connect
 from support.regions import Regions
 
 
 @pytest.fixture
 def without_flags(released):
+    return released
+
+
+@pytest.fixture
+def with_flags(released):
     return released
 
 
@@ -65,3 +71,31 @@ def test_flags_wait_for_the_last_node(without_flags, tmp_path, layout):
         until(lambda: restore(first, "key"))
         with Caller(last) as call:
             assert call("META key")["flags"] == 7
+
+
+@pytest.mark.parametrize("layout", ["spread", "single"])
+def test_a_cas_value_works_at_every_node_during_an_upgrade(with_flags, tmp_path, layout):
+    keys = [b"%d" % number for number in range(30)]
+
+    def read(port):
+        with Wire(port) as wire:
+            wire.ask(b"".join(b"ms %s 1 ME\r\nv\r\n" % key for key in keys))
+            return [int(wire.ask(b"gets %s\r\n" % key).split()[4]) for key in keys]
+
+    def swap(port, values):
+        with Wire(port) as wire:
+            for key, cas in zip(keys, values, strict=True):
+                assert wire.ask(b"cas %s 0 0 1 %d\r\nw\r\n" % (key, cas) * 2) == b"STORED\r\nEXISTS\r\n"
+
+    with OpenCluster(tmp_path, layout=layout) as cluster:
+        cluster.start_all(with_flags)
+        for port in cluster.ports:
+            for source in cluster.memcached_ports():
+                for target in cluster.memcached_ports():
+                    swap(target, read(source))
+            before = read(cluster.servers[port].memcached_port)
+            cluster.stop(port)
+            cluster.start(port)
+            cluster.wait_until_replicated(port)
+            swap(cluster.servers[port].memcached_port, before)
+        until(lambda: all(2**52 <= cas < 2**53 for cas in read(cluster.memcached_ports()[0])))

@@ -1,4 +1,4 @@
-//! Passes what this node knows about its origins to the control plane, for the cluster's status.
+//! Passes what this node knows about its origins and its clients to the control plane, for the cluster's status.
 
 use std::fmt;
 
@@ -22,7 +22,11 @@ impl OriginsSource for NodeOrigins {
             undelivered_by_class: sample.undelivered_by_class.clone(),
             refused_writes: sample.refused_writes,
         };
-        OriginsReport { origins, alerts: sample.alerts.iter().map(alert_status).collect() }
+        OriginsReport {
+            origins,
+            layout_refusals: self.0.layout_refusals(),
+            alerts: sample.alerts.iter().map(alert_status).collect(),
+        }
     }
 }
 

@@ -64,7 +64,7 @@ pub enum Question {
         node: String,
         problem: String,
     },
-    /// Tells the Raft leader how this node fares with its origins. Only nodes send it, and only under protocol 4.
+    /// Tells the Raft leader how this node fares with its origins and its clients. Only nodes send it, and only under protocol 4.
     Origins {
         node: String,
         report: OriginsReport,
@@ -170,10 +170,13 @@ pub struct OriginsStatus {
     pub refused_writes: u64,
 }
 
+/// What the status shows of a node's lanes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct OriginsReport {
     pub origins: OriginsStatus,
+    /// The commands that the node has lately refused because the layout is `spread`.
+    pub layout_refusals: u64,
     pub alerts: Vec<AlertStatus>,
 }
 

@@ -103,7 +103,7 @@ pub struct Options {
     pub origins: Option<Arc<dyn OriginsSource>>,
 }
 
-/// Tells the control plane how this node fares with its origins. It must not wait.
+/// Tells the control plane how this node fares with its origins and its clients. It must not wait.
 pub trait OriginsSource: fmt::Debug + Send + Sync {
     fn report(&self) -> OriginsReport;
 }

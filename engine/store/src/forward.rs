@@ -83,6 +83,10 @@ impl Store {
         self.entries.set_admitted(is_admitted);
     }
 
+    pub fn is_admitted(&self) -> bool {
+        self.entries.is_admitted()
+    }
+
     #[inline]
     pub fn set_replica_full(&mut self, is_full: bool) {
         self.entries.set_replica_full(is_full);

@@ -13,6 +13,7 @@ pub enum Command {
     Del,
     FlushDb,
     Invalidate,
+    Scan,
     Info,
     Auth,
     Ping,
@@ -28,6 +29,7 @@ const OWN_NAMES: [&str; Command::Quit as usize + 1] = [
     "DEL",
     "FLUSHDB",
     "INVALIDATE",
+    "SCAN",
     "INFO",
     "AUTH",
     "PING",
@@ -111,6 +113,7 @@ pub enum Letter {
     Invalidates = b'I',
     Empties = b'x',
     Decrements = b'd',
+    Outdates = b'o',
 }
 
 /// The options of the command that is being put together. Each letter is added at most twice.

@@ -12,20 +12,26 @@
 
 mod commands;
 mod limits;
+mod listing;
 mod options;
 mod packet;
 mod pending;
 mod replies;
 mod requests;
+mod statistics;
 mod translator;
 
 pub use commands::use_command_names;
 pub use limits::*;
-pub use options::{Keyspace, Options};
-pub use translator::Translator;
+pub use options::{Host, Keyspace, Options};
+pub use statistics::Statistics;
+pub use translator::{Flush, Translator};
 
 /// The version that clients are told. They parse it to choose their features.
 const VERSION: &str = "1.6.45";
+
+/// The longest expiry or delay in seconds. Larger numbers are Unix times.
+const DURATION_MAX: u32 = 30 * 24 * 60 * 60;
 
 #[inline]
 fn put_number(out: &mut Vec<u8>, number: u64) {

@@ -24,3 +24,5 @@ pub const REPLY_LINE_BYTES_MAX: usize = 1024;
 pub const INFO_BYTES_MAX: usize = 256 << 10;
 /// An empty buffer keeps at most this capacity.
 pub const SPARE_BYTES_MAX: usize = 8 << 10;
+/// A listing asks for this many keys at a time.
+pub const LISTED_KEYS_PER_SCAN: usize = 256;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::packet::{Operation, Packet};
+use crate::statistics::Tally;
 use crate::{SPARE_BYTES_MAX, UNANSWERED_MAX};
 
 /// How a request is answered.
@@ -14,6 +15,10 @@ pub enum Form {
     Attached,
     /// Like `Fixed`, and then the connection closes.
     Closing,
+    /// A step of a listing, whose reply is not passed on.
+    Scan,
+    /// An item of a listing. The echo is its key.
+    Listed,
     Text(Text),
     Meta(Meta),
     Binary(Packet),
@@ -66,7 +71,7 @@ impl Form {
             Self::Fixed => true,
             Self::Meta(meta) => meta.is_quiet,
             Self::Binary(packet) => packet.is_quiet(),
-            Self::Attached | Self::Closing | Self::Text(_) => false,
+            Self::Attached | Self::Closing | Self::Scan | Self::Listed | Self::Text(_) => false,
         }
     }
 
@@ -75,12 +80,18 @@ impl Form {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    form: Form,
+    tally: Tally,
+    echo_bytes: u32,
+}
+
 #[derive(Debug, Default)]
 pub struct Pending {
-    /// Each form comes with the length of its echo.
-    forms: VecDeque<(Form, usize)>,
+    entries: VecDeque<Entry>,
     echoes: Vec<u8>,
-    /// The echoes of `forms` lie between these offsets. That of the next request follows.
+    /// The echoes of `entries` lie between these offsets. That of the next request follows.
     start: usize,
     end: usize,
     /// A deletion has been added since the queue was last empty.
@@ -89,15 +100,15 @@ pub struct Pending {
 
 impl Pending {
     pub fn is_empty(&self) -> bool {
-        self.forms.is_empty()
+        self.entries.is_empty()
     }
 
     pub fn is_full(&self) -> bool {
-        self.forms.len() >= UNANSWERED_MAX
+        self.entries.len() >= UNANSWERED_MAX
     }
 
     pub fn has_quiet(&self) -> bool {
-        self.forms.iter().any(|(form, _)| form.is_quiet())
+        self.entries.iter().any(|it| it.form.is_quiet())
     }
 
     pub fn has_deletion(&self) -> bool {
@@ -120,32 +131,40 @@ impl Pending {
     }
 
     #[inline]
-    pub fn push(&mut self, form: Form) {
-        self.forms.push_back((form, self.echoes.len() - self.end));
+    pub fn push(&mut self, form: Form, tally: Tally) {
+        let echo_bytes = (self.echoes.len() - self.end) as u32;
+        self.entries.push_back(Entry { form, tally, echo_bytes });
         self.end = self.echoes.len();
     }
 
     pub fn newest(&mut self) -> Option<&mut Form> {
-        self.forms.back_mut().map(|it| &mut it.0)
+        self.entries.back_mut().map(|it| &mut it.form)
     }
 
     #[inline]
     pub fn oldest(&self) -> Option<(Form, &[u8])> {
-        self.forms.front().map(|(form, bytes)| (*form, &self.echoes[self.start..][..*bytes]))
+        let entry = self.entries.front()?;
+        Some((entry.form, &self.echoes[self.start..][..entry.echo_bytes as usize]))
+    }
+
+    /// What the oldest request is counted as.
+    #[inline]
+    pub fn tally(&self) -> Tally {
+        self.entries.front().map_or(Tally::Nothing, |it| it.tally)
     }
 
     #[inline]
     pub fn pop(&mut self) {
-        self.start += self.forms.pop_front().map_or(0, |it| it.1);
+        self.start += self.entries.pop_front().map_or(0, |it| it.echo_bytes as usize);
     }
 
     /// Frees the room of answered requests.
     pub fn tidy(&mut self) {
-        if self.forms.is_empty() {
+        if self.entries.is_empty() {
             (self.start, self.end, self.has_deletion) = (0, 0, false);
             self.echoes.clear();
             self.echoes.shrink_to(SPARE_BYTES_MAX);
-            self.forms.shrink_to(SPARE_BYTES_MAX / size_of::<(Form, usize)>());
+            self.entries.shrink_to(SPARE_BYTES_MAX / size_of::<Entry>());
         } else if self.start > self.end / 2 {
             self.echoes.drain(..self.start);
             (self.start, self.end) = (0, self.end - self.start);
@@ -153,6 +172,6 @@ impl Pending {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.echoes.capacity() + self.forms.capacity() * size_of::<(Form, usize)>()
+        self.echoes.capacity() + self.entries.capacity() * size_of::<Entry>()
     }
 }

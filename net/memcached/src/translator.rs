@@ -3,7 +3,15 @@
 use crate::pending::Pending;
 use crate::replies::Replies;
 use crate::requests::{Requests, Step};
-use crate::{CALL_BYTES_MAX, Options, SPARE_BYTES_MAX};
+use crate::{CALL_BYTES_MAX, Host, Options, SPARE_BYTES_MAX};
+
+/// An accepted `flush_all`. As in memcached, it replaces any earlier one that is still waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flush {
+    Done,
+    /// The host must run `Keyspace::flush_command` after this many seconds.
+    Delayed(u64),
+}
 
 #[derive(Debug)]
 pub struct Translator {
@@ -50,7 +58,14 @@ impl Translator {
 
     /// Whether `translate_requests` should be called even without new bytes.
     pub fn can_resume(&self) -> bool {
-        !(self.kept.is_empty() || self.needs_input || self.awaits_replies())
+        (self.requests.has_own_work() || !(self.kept.is_empty() || self.needs_input))
+            && !self.awaits_replies()
+    }
+
+    /// Whether commands will follow even if the client sends nothing more.
+    pub fn has_untranslated(&self) -> bool {
+        self.can_resume()
+            || (self.requests.has_own_work() || self.waiting_bytes() > 0) && self.has_unanswered()
     }
 
     /// The length of the kept input. The caller limits it, but must allow `LINE_BYTES_MAX`.
@@ -59,15 +74,19 @@ impl Translator {
     }
 
     /// Appends memcached's replies for any piece of the RESP2 output to `out`.
-    pub fn translate_replies(&mut self, resp: &[u8], out: &mut Vec<u8>) {
+    pub fn translate_replies(&mut self, resp: &[u8], host: &Host<'_>, out: &mut Vec<u8>) {
         self.replies.is_binary = self.requests.is_binary();
-        self.replies.translate(resp, &mut self.pending, out);
+        self.replies.translate(resp, &mut self.pending, host, out);
         self.pending.tidy();
+        if self.pending.is_empty() {
+            self.requests.note_outcome(self.replies.last_outcome);
+        }
         if let Some(is_accepted) = self.replies.login.take() {
             self.requests.end_login(is_accepted);
         }
         if self.replies.is_finished {
             self.requests.close();
+            self.replies.listing = None;
         }
     }
 
@@ -96,6 +115,11 @@ impl Translator {
         std::mem::take(&mut self.replies.failed_reads)
     }
 
+    /// Returns the last `flush_all` that has been answered since the previous call.
+    pub fn take_flush(&mut self) -> Option<Flush> {
+        self.replies.flush.take()
+    }
+
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.kept.capacity()
@@ -105,19 +129,23 @@ impl Translator {
     }
 
     fn awaits_replies(&self) -> bool {
-        self.requests.awaits_replies(&self.pending)
+        match &self.replies.listing {
+            Some(listing) if !listing.has_keys() => !self.pending.is_empty(),
+            _ => self.requests.awaits_replies(&self.pending),
+        }
     }
 
     /// Returns how many bytes it has used.
     fn translate(&mut self, input: &[u8], options: &Options, resp: &mut Vec<u8>) -> usize {
         let (mut used, resp_end) = (0, resp.len() + CALL_BYTES_MAX);
         self.needs_input = false;
-        while used < input.len().min(CALL_BYTES_MAX)
+        while (used < input.len().min(CALL_BYTES_MAX) || self.requests.has_own_work())
             && resp.len() < resp_end
             && !self.awaits_replies()
         {
+            let (requests, pending) = (&mut self.requests, &mut self.pending);
             let mut step =
-                Step { requests: &mut self.requests, pending: &mut self.pending, options, resp };
+                Step { requests, pending, listing: &mut self.replies.listing, options, resp };
             let Some(bytes) = step.run(&input[used..]) else {
                 self.needs_input = true;
                 break;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_access::UserId;
-use ringlane_base::{LaneId, Millis, Slot};
+use ringlane_base::{Millis, Slot};
 use ringlane_io::ring::ConnectionId;
 use ringlane_metrics::hotkeys::{Counted, Wanted};
 use ringlane_metrics::latency_events::{Event, LatencyEvents};
@@ -14,7 +14,7 @@ use ringlane_metrics::slowlog::Entry;
 use ringlane_session::client_filter::Filter;
 use ringlane_session::reply::RespReply;
 
-use crate::notes::Kind;
+use crate::notes::{Audience, Kind};
 use crate::waits::Unblock;
 
 /// A question to a lane, for commands about all connections or the whole server.
@@ -67,14 +67,14 @@ pub enum Question {
     Channels {
         kind: Kind,
         pattern: Option<Vec<u8>>,
-        /// Only the subscribers on this lane count.
-        on_lane: Option<LaneId>,
+        audience: Audience,
         cursor: u64,
     },
     /// Requests the subscriber counts of the named channels that this lane manages.
     Listeners {
         kind: Kind,
         names: Vec<Vec<u8>>,
+        audience: Audience,
     },
     /// Requests the number of keys in a slot. The answer is 0 if another lane owns the slot.
     SlotLength(Slot),

@@ -33,6 +33,10 @@ impl LaneCounts {
         self.0.iter().map(|(lane, _)| *lane)
     }
 
+    pub fn on(&self, lane: LaneId) -> u32 {
+        self.0.iter().find(|(other, _)| *other == lane).map_or(0, |(_, count)| *count)
+    }
+
     /// Returns the number of subscribers on all lanes.
     pub fn count(&self) -> u32 {
         self.0.iter().map(|(_, count)| count).sum()

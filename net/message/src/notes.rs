@@ -61,6 +61,8 @@ pub struct Message {
     pub channel: Bytes,
     pub payload: Bytes,
     pub source: Source,
+    /// For a keyspace notification, the lane that owns its key. No other lane port reports it.
+    pub owner: Option<LaneId>,
 }
 
 impl Message {
@@ -84,7 +86,8 @@ pub struct Channels {
 
 /// A part of more notifications than a lane can route in a turn. Each lane looks for its own subscribers.
 pub struct Burst {
-    pub notices: Vec<Notice>,
+    /// Each comes with the lane that owns its key.
+    pub notices: Vec<(Notice, LaneId)>,
     pub classes: NoticeClasses,
     /// The size for flow control between lanes.
     pub cost: usize,
@@ -118,6 +121,20 @@ pub struct Change {
     pub kind: Kind,
     pub name: Bytes,
     pub is_added: bool,
+    /// The connection has come through the lane's own port.
+    pub is_of_lane_port: bool,
+}
+
+/// The subscribers that PUBSUB counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    All,
+    /// Those that this lane serves, through any port.
+    Lane(LaneId),
+    /// Those that have connected through this lane's port.
+    LanePort(LaneId),
+    /// Those that have not connected through a lane port.
+    MainPort,
 }
 
 /// A message between lanes on behalf of a client that subscribes, monitors or tracks keys.
@@ -153,8 +170,8 @@ pub enum Note {
     Delivered {
         cost: usize,
     },
-    /// A line for the receiving lane's MONITOR clients.
-    Show(Bytes),
+    /// A line for the receiving lane's MONITOR clients, and the only lane whose port shows it.
+    Show(Bytes, LaneId),
     /// Key prefixes that the sending lane's clients have started or stopped tracking.
     Prefixes(Vec<(Bytes, bool)>),
     /// The sender has read these keys of the receiver for a tracking client. The receiver must remember that client, to

@@ -38,6 +38,8 @@ pub struct Scan {
     pub keys: ReplyBuffer,
     /// Whether the scan has finished the current lane's range, and must move to the next lane.
     pub changes_lane: bool,
+    /// At a lane port of the layout `spread`, how often shards had moved when the call began.
+    pub moves: Option<u64>,
     form: Form,
     /// For a stale read, the lanes that hold the replicas. They are scanned instead of the lanes that own the slots.
     replicas: Option<Arc<Owners>>,
@@ -99,6 +101,7 @@ impl Scan {
             found: 0,
             keys: ReplyBuffer::default(),
             changes_lane: false,
+            moves: None,
             form: Form::Page,
             replicas: None,
         }
@@ -138,6 +141,11 @@ impl Scan {
     pub fn slice_cursor(&self) -> Option<u64> {
         let cursor = cursor_until(scan_cursor(&self.args[1]).ok()?, self.end);
         Some(if self.replicas.is_some() { cursor_with_replicas(cursor) } else { cursor })
+    }
+
+    /// Returns the cursor of the final reply, which is 0 after an error.
+    pub fn next_cursor(&self) -> u64 {
+        self.left.and_then(|_| scan_cursor(&self.args[1]).ok()).unwrap_or(0)
     }
 
     /// Returns the number of keys that the next slice may examine.

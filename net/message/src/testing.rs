@@ -33,6 +33,7 @@ pub fn message(channel: &str, payload: &str) -> Message {
         channel: bytes(channel),
         payload: bytes(payload),
         source: Source::Clients,
+        owner: None,
     }
 }
 

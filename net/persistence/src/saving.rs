@@ -193,7 +193,7 @@ impl Saving {
         let (is_download, (done, output)) =
             (matches!(target, Snapshot::Download(..)), flume::bounded(1));
         // The client of SAVE waits for the reply, and on a busy host a low priority would make it time out.
-        let is_background = !matches!(target, Snapshot::File(Some(_)));
+        let is_background = !matches!(&target, Snapshot::File(waiters) if !waiters.is_empty());
         self.current = Some((target, Pass::Second { copy, output }));
         let started = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
             if is_background {
@@ -234,10 +234,11 @@ impl Saving {
     fn cancel_save(&mut self, server: &Server) {
         let (disk, is_file) = (server.disk(), |it: &Snapshot| matches!(it, Snapshot::File(_)));
         self.retry_at = server.now().steady.plus(RETRY_MS);
-        if let Some((Snapshot::File(_), Pass::Second { .. })) = &self.current {
-            return disk.spool.is_cancelled.store(true, Ordering::Relaxed);
+        let is_writing = matches!(self.current, Some((Snapshot::File(_), Pass::Second { .. })));
+        if is_writing {
+            disk.spool.is_cancelled.store(true, Ordering::Relaxed);
         }
-        let current = self.current.take_if(|(target, _)| is_file(target));
+        let current = self.current.take_if(|(target, _)| !is_writing && is_file(target));
         let mut status = disk.status();
         let (waiting, others): (VecDeque<_>, _) = status.snapshots.drain(..).partition(is_file);
         status.snapshots = others;
@@ -317,8 +318,8 @@ impl Saving {
 
     fn report(&mut self, target: Snapshot, copy: u64, output: Output, server: &Server) {
         let (disk, now, path) = (server.disk(), server.now(), server.paths.rdb.display());
-        let waiter = match (target, &output) {
-            (Snapshot::File(waiter), _) => waiter,
+        let waiters = match (target, &output) {
+            (Snapshot::File(waiters), _) => waiters,
             (target, Err(error)) => {
                 return refuse(target, &format!("The snapshot has failed: {error}."), server);
             }
@@ -344,9 +345,10 @@ impl Saving {
                 disk.report(Problem::Save, text);
             }
         }
-        disk.status().saves.end(result.is_ok(), now.steady);
-        if let Some((lane, ticket)) = waiter {
-            let result = result.map(|_| Finished::Written).map_err(|text| format!("ERR {text}"));
+        disk.status().end_save(Some(result.is_ok()), now.steady);
+        for (lane, ticket) in waiters {
+            let result =
+                result.as_ref().map(|_| Finished::Written).map_err(|text| format!("ERR {text}"));
             server.node.answer_save(lane, Written { ticket, result });
         }
     }
@@ -355,9 +357,9 @@ impl Saving {
 /// Ends a snapshot without counting it as a failed save.
 fn refuse(target: Snapshot, reason: &str, server: &Server) {
     match target {
-        Snapshot::File(waiter) => {
-            server.disk().status().saves.since = None;
-            if let Some((lane, ticket)) = waiter {
+        Snapshot::File(waiters) => {
+            server.disk().status().end_save(None, server.now().steady);
+            for (lane, ticket) in waiters {
                 let written = Written { ticket, result: Err(format!("ERR {reason}")) };
                 server.node.answer_save(lane, written);
             }

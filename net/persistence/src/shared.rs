@@ -125,8 +125,8 @@ pub struct DiskLine {
 
 /// Who gets a snapshot.
 pub enum Snapshot {
-    /// The RDB file. A client may wait for it.
-    File(Option<(LaneId, ReplyPlace)>),
+    /// The RDB file. These clients wait for it.
+    File(Vec<(LaneId, ReplyPlace)>),
     /// A client that has sent SYNC. It gets its reply in parts.
     Download(LaneId, flume::Sender<Bytes>),
 }
@@ -146,6 +146,26 @@ impl Runs {
         self.last_ms = self.since.take().map(|since| now.since(since)).or(self.last_ms);
         self.count += u64::from(has_succeeded);
         self.consecutive_failures = if has_succeeded { 0 } else { self.consecutive_failures + 1 };
+    }
+}
+
+/// The lane ports that have asked for a save or a rewrite. A cluster client asks at each, and they share one node's files.
+#[derive(Debug, Default)]
+pub struct LanePorts {
+    since: Option<Millis>,
+    lanes: Vec<LaneId>,
+}
+
+impl LanePorts {
+    /// Whether a request begins a run, or repeats that of another lane port. `since` is that of the run in progress.
+    pub fn admit(&mut self, lane: LaneId, since: Option<Millis>, now: Millis) -> bool {
+        if since.is_none() {
+            *self = Self { since: Some(now), lanes: Vec::new() };
+        } else if since != self.since || self.lanes.contains(&lane) {
+            return false;
+        }
+        self.lanes.push(lane);
+        true
     }
 }
 
@@ -192,6 +212,8 @@ pub struct Status {
     pub saves: Runs,
     /// Setting `since` asks for a rewrite.
     pub rewrites: Runs,
+    pub save_askers: LanePorts,
+    pub rewrite_askers: LanePorts,
     /// When the last save ended, by the wall clock.
     pub saved_at: Option<Millis>,
     /// Whether to save before stopping. None: as the setting `save` says.
@@ -225,9 +247,45 @@ impl Status {
         if is_free {
             self.saves.since = Some(now);
             self.cancels_save = false;
-            self.snapshots.push_back(Snapshot::File(waiter));
+            self.snapshots.push_back(Snapshot::File(Vec::from_iter(waiter)));
         }
         is_free
+    }
+
+    /// Asks for a save at a lane port. Another lane port's request is joined if it has not begun, and otherwise followed by
+    /// a second save, which has the writes since then. Returns false if any other save is in progress.
+    pub fn ask_for_save_at(
+        &mut self,
+        lane: LaneId,
+        waiter: Option<(LaneId, ReplyPlace)>,
+        now: Millis,
+    ) -> bool {
+        if !self.save_askers.admit(lane, self.saves.since, now) {
+            return false;
+        }
+        if !self.ask_for_save(waiter, now) {
+            match self.waiting_save() {
+                Some(waiters) => waiters.extend(waiter),
+                None => self.snapshots.push_back(Snapshot::File(Vec::from_iter(waiter))),
+            }
+        }
+        true
+    }
+
+    /// Notes the end of a save. The outcome is None if it was abandoned.
+    pub(crate) fn end_save(&mut self, has_succeeded: Option<bool>, now: Millis) {
+        let since = self.saves.since;
+        if let Some(has_succeeded) = has_succeeded {
+            self.saves.end(has_succeeded, now);
+        }
+        self.saves.since = self.waiting_save().and(since);
+    }
+
+    fn waiting_save(&mut self) -> Option<&mut Vec<(LaneId, ReplyPlace)>> {
+        self.snapshots.iter_mut().find_map(|it| match it {
+            Snapshot::File(waiters) => Some(waiters),
+            Snapshot::Download(..) => None,
+        })
     }
 }
 

@@ -190,7 +190,8 @@ impl Delivery {
 
     fn fits_run(&self, message: &Message) -> bool {
         self.run.first().is_none_or(|first| {
-            (first.kind, &first.channel) == (message.kind, &message.channel)
+            (first.kind, first.owner, &first.channel)
+                == (message.kind, message.owner, &message.channel)
                 && self.run.len() < RUN_MESSAGES_MAX
                 && self.run_bytes < RUN_BYTES_MAX
         })
@@ -237,8 +238,8 @@ impl SlicedBurst {
                 }
                 continue;
             }
-            let Some(notice) = self.burst.notices.get(self.next) else { return true };
-            let messages = notices::messages(notice, self.burst.classes);
+            let Some((notice, owner)) = self.burst.notices.get(self.next) else { return true };
+            let messages = notices::messages(notice, Some(*owner), self.burst.classes);
             self.messages.extend(messages.map(|message| Sliced { message, targets: None }));
             self.next += 1;
         }
@@ -256,7 +257,7 @@ fn write_all(messages: &[Message], to: &Subscribers, sink: &mut impl Sink) {
     }
 }
 
-/// Messages of one channel, encoded on first use for each protocol version.
+/// Messages of one channel and one owner, encoded on first use for each protocol version.
 pub struct Encoded<'a> {
     messages: &'a [Message],
     pattern: Option<&'a Bytes>,

@@ -103,7 +103,13 @@ impl Monitors {
     }
 
     /// Sends a line to the other lanes with monitors. Returns how many miss it because their queues overflow.
-    pub fn forward(&self, line: &Bytes, queues: &mut Queues, mailer: &mut Mailer) -> u64 {
+    pub fn forward(
+        &self,
+        line: &Bytes,
+        owner: LaneId,
+        queues: &mut Queues,
+        mailer: &mut Mailer,
+    ) -> u64 {
         let mut dropped = 0;
         for lane in self.lanes.iter().filter(|lane| **lane != self.lane) {
             if queues.overflows(*lane, Source::Monitor) {
@@ -111,7 +117,7 @@ impl Monitors {
                 dropped += 1;
             } else {
                 queues.add(*lane, Source::Monitor, line.len());
-                mailer.post_note(*lane, Note::Show(line.clone()));
+                mailer.post_note(*lane, Note::Show(line.clone(), owner));
             }
         }
         dropped
@@ -253,10 +259,10 @@ mod tests {
         assert!(here.may_be_stale(&counts) && here.refresh(&counts).is_some());
         assert!(!here.includes_this_lane());
 
-        assert_eq!(here.forward(&line, &mut queues, &mut mailer), 0);
-        assert!(matches!(notes(&mut mailer, 2)[..], [Note::Show(_)]));
+        assert_eq!(here.forward(&line, LaneId(0), &mut queues, &mut mailer), 0);
+        assert!(matches!(notes(&mut mailer, 2)[..], [Note::Show(..)]));
         queues.add(LaneId(2), Source::Monitor, 256 << 20);
-        assert_eq!(here.forward(&line, &mut queues, &mut mailer), 1);
+        assert_eq!(here.forward(&line, LaneId(0), &mut queues, &mut mailer), 1);
         assert!(mailer.is_empty() && theirs.take_losses().unwrap().has_monitor_lines);
 
         here.called.0.borrow_mut().bytes = CALLED_BYTES_MAX + 1;

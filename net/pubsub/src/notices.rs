@@ -1,7 +1,7 @@
 //! Turns the store's keyspace notifications into the messages that `notify-keyspace-events` asks for.
 
 use bytes::Bytes;
-use ringlane_base::Database;
+use ringlane_base::{Database, LaneId};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_message::notes::{Burst, Channels, Kind, Message, Source};
 use ringlane_store::{Notice, NoticeClasses};
@@ -14,7 +14,11 @@ pub const ROUTED_NOTICES_MAX: Threshold = Threshold::new(2048, 8);
 const BURST_NOTICES_MAX: Threshold = Threshold::new(1024, 4);
 
 /// Returns the keyspace message and then the keyevent message, as far as `classes` enables them.
-pub fn messages(notice: &Notice, classes: NoticeClasses) -> impl Iterator<Item = Message> {
+pub fn messages(
+    notice: &Notice,
+    owner: Option<LaneId>,
+    classes: NoticeClasses,
+) -> impl Iterator<Item = Message> {
     let event = notice.event.as_bytes();
     let keyspace = classes
         .contains(NoticeClasses::KEYSPACE)
@@ -22,27 +26,36 @@ pub fn messages(notice: &Notice, classes: NoticeClasses) -> impl Iterator<Item =
     let keyevent = classes
         .contains(NoticeClasses::KEYEVENT)
         .then(|| message(Source::Keyevent, notice, event, Bytes::copy_from_slice(&notice.key)));
-    keyspace.into_iter().chain(keyevent)
+    keyspace.into_iter().chain(keyevent).map(move |it| Message { owner, ..it })
 }
 
 /// Returns the channels of the notifications whose loss this notice records.
 pub fn lost_channels(notice: &Notice, classes: NoticeClasses) -> impl Iterator<Item = Channels> {
-    messages(notice, classes)
+    messages(notice, None, classes)
         .map(|it| Channels { is_prefix: it.channel.starts_with(b"__keyspace"), ..it.channels() })
 }
 
-pub fn bursts(notices: Vec<Notice>, classes: NoticeClasses) -> impl Iterator<Item = Burst> {
-    let mut rest = notices.into_iter();
+/// Each notice comes with the lane that owns its key.
+pub fn bursts(
+    mut rest: impl Iterator<Item = (Notice, LaneId)>,
+    classes: NoticeClasses,
+) -> impl Iterator<Item = Burst> {
     std::iter::from_fn(move || {
-        let notices: Vec<Notice> = rest.by_ref().take(BURST_NOTICES_MAX.get()).collect();
-        let cost = notices.iter().map(|it| size_of::<Notice>() + it.key.len()).sum();
+        let notices: Vec<_> = rest.by_ref().take(BURST_NOTICES_MAX.get()).collect();
+        let cost = notices.iter().map(|it| size_of_val(it) + it.0.key.len()).sum();
         (cost > 0).then_some(Burst { notices, classes, cost })
     })
 }
 
 fn message(space: Source, notice: &Notice, name: &[u8], payload: Bytes) -> Message {
     let source = if notice.event.ends_with("expired") { Source::Expiry } else { space };
-    Message { kind: Kind::Channel, channel: channel(space, notice.database, name), payload, source }
+    Message {
+        kind: Kind::Channel,
+        channel: channel(space, notice.database, name),
+        payload,
+        source,
+        owner: None,
+    }
 }
 
 /// Returns the channel of a key if `space` is `Source::Keyspace`, and that of an event otherwise.
@@ -74,7 +87,7 @@ mod tests {
             (NoticeClasses::KEYSPACE, "__keyspace@12__:k", "set"),
             (NoticeClasses::KEYEVENT, "__keyevent@12__:set", "k"),
         ] {
-            let messages = messages(&notice, classes).map(|it| (it.channel, it.payload));
+            let messages = messages(&notice, None, classes).map(|it| (it.channel, it.payload));
             assert!(messages.eq([(bytes(channel), bytes(payload))]), "{channel}");
         }
     }

@@ -89,7 +89,7 @@ mod tests {
             (Kind::Pattern, "foo", [1, 1, 1, 1]),
             (Kind::Channel, "__keyevent@0__:set", [1, 1, 1, 1]),
         ] {
-            let change = Change { kind, name: bytes(name), is_added: true };
+            let change = Change { kind, name: bytes(name), is_added: true, is_of_lane_port: false };
             let by_lane = Placement::new(4).by_lane(vec![change]);
             assert!(by_lane.iter().map(Vec::len).eq(expected), "{kind:?} {name}");
         }

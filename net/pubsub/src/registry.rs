@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use ringlane_base::LaneId;
 use ringlane_message::lane_counts::LaneCounts;
-use ringlane_message::notes::{Change, Kind};
+use ringlane_message::notes::{Audience, Change, Kind};
 use ringlane_script::Listeners;
 use smallvec::SmallVec;
 
@@ -20,6 +20,20 @@ struct Entry {
     counts: LaneCounts,
     /// This lane is the channel's home.
     home: bool,
+    /// Those of `counts` that have connected through lane ports. Most names have none.
+    of_lane_ports: Option<Box<LaneCounts>>,
+}
+
+impl Entry {
+    fn count(&self, audience: Audience) -> u32 {
+        let of_lane_ports = self.of_lane_ports.as_deref();
+        match audience {
+            Audience::All => self.counts.count(),
+            Audience::Lane(lane) => self.counts.on(lane),
+            Audience::LanePort(lane) => of_lane_ports.map_or(0, |it| it.on(lane)),
+            Audience::MainPort => self.counts.count() - of_lane_ports.map_or(0, LaneCounts::count),
+        }
+    }
 }
 
 /// Where a message must be sent.
@@ -48,6 +62,9 @@ pub struct Registry {
     names: Names<Entry>,
     /// The number of channels whose home is another lane.
     foreign: usize,
+    /// The numbers of distinct patterns at the main port, and at each lane port.
+    main_port_patterns: usize,
+    lane_port_patterns: LaneCounts,
 }
 
 /// The registries of all lanes. Only its own lane changes a registry, and it holds the lock for one name at a time.
@@ -123,6 +140,18 @@ impl Registry {
             entry.home = home;
             entry.counts.change(from, change.is_added);
             self.foreign -= usize::from(counts_as_foreign && entry.counts.is_empty());
+            if change.is_of_lane_port {
+                entry.of_lane_ports.get_or_insert_default().change(from, change.is_added);
+            }
+            let is_first_or_last = |port| entry.count(port) == u32::from(change.is_added);
+            if change.kind == Kind::Pattern {
+                if change.is_of_lane_port && is_first_or_last(Audience::LanePort(from)) {
+                    self.lane_port_patterns.change(from, change.is_added);
+                } else if !change.is_of_lane_port && is_first_or_last(Audience::MainPort) {
+                    self.main_port_patterns += usize::from(change.is_added);
+                    self.main_port_patterns -= usize::from(!change.is_added);
+                }
+            }
             !entry.counts.is_empty()
         });
     }
@@ -145,9 +174,9 @@ impl Registry {
     }
 
     /// Returns the number of subscribers of a name, or 0 if this lane is not its home.
-    pub fn count(&self, kind: Kind, name: &[u8]) -> u32 {
+    pub fn count(&self, kind: Kind, name: &[u8], audience: Audience) -> u32 {
         let entry = self.names.get(kind, name);
-        entry.filter(|entry| entry.home).map_or(0, |entry| entry.counts.count())
+        entry.filter(|entry| entry.home).map_or(0, |entry| entry.count(audience))
     }
 
     /// Returns the number of channels with subscribers whose home is this lane.
@@ -164,18 +193,27 @@ impl Registry {
         self.names.len(Kind::Pattern)
     }
 
-    /// Scans about `count` channels from `cursor`, and visits those whose home is this lane. Returns the next cursor. A
-    /// scan starts and ends with 0.
+    pub fn main_port_patterns(&self) -> usize {
+        self.main_port_patterns
+    }
+
+    pub fn lane_port_patterns(&self, lane: LaneId) -> usize {
+        self.lane_port_patterns.on(lane) as usize
+    }
+
+    /// Scans about `count` channels from `cursor`, and visits those of the audience whose home is this lane. Returns the
+    /// next cursor. A scan starts and ends with 0.
     pub fn scan(
         &self,
         kind: Kind,
+        audience: Audience,
         cursor: u64,
         count: usize,
-        mut visit: impl FnMut(&[u8], &LaneCounts),
+        mut visit: impl FnMut(&[u8]),
     ) -> u64 {
         self.names.scan(kind, cursor, count, |name, entry| {
-            if entry.home {
-                visit(name, &entry.counts);
+            if entry.home && entry.count(audience) > 0 {
+                visit(name);
             }
         })
     }
@@ -188,7 +226,12 @@ mod tests {
     use super::*;
 
     fn change(registry: &mut Registry, lane: u16, kind: Kind, name: &'static str, is_added: bool) {
-        let change = Change { kind, name: Bytes::from_static(name.as_bytes()), is_added };
+        let change = Change {
+            kind,
+            name: Bytes::from_static(name.as_bytes()),
+            is_added,
+            is_of_lane_port: false,
+        };
         registry.change(LaneId(lane), &change, kind != Kind::Pattern && name != "away");
     }
 
@@ -225,19 +268,48 @@ mod tests {
     }
 
     #[test]
+    fn each_port_counts_its_own_subscribers() {
+        let mut registry = Registry::default();
+        let mut apply = |lane, is_of_lane_port, is_added| {
+            for kind in [Kind::Channel, Kind::Pattern] {
+                let name = Bytes::from_static(b"a");
+                registry.change(
+                    LaneId(lane),
+                    &Change { kind, name, is_added, is_of_lane_port },
+                    true,
+                );
+            }
+            let ports =
+                [Audience::MainPort, Audience::LanePort(LaneId(0)), Audience::LanePort(LaneId(1))];
+            let [first, second] = [0, 1].map(|it| registry.lane_port_patterns(LaneId(it)));
+            let counts = ports.map(|port| registry.count(Kind::Channel, b"a", port));
+            (counts, [registry.main_port_patterns(), first, second])
+        };
+        assert_eq!(apply(0, false, true), ([1, 0, 0], [1, 0, 0]));
+        assert_eq!(apply(0, true, true), ([1, 1, 0], [1, 1, 0]));
+        assert_eq!(apply(0, true, true), ([1, 2, 0], [1, 1, 0]));
+        assert_eq!(apply(1, false, true), ([2, 2, 0], [1, 1, 0]));
+        assert_eq!(apply(0, false, false), ([1, 2, 0], [1, 1, 0]));
+        assert_eq!(apply(1, false, false), ([0, 2, 0], [0, 1, 0]));
+        assert_eq!(apply(0, true, false), ([0, 1, 0], [0, 1, 0]));
+        assert_eq!(apply(0, true, false), ([0, 0, 0], [0, 0, 0]));
+    }
+
+    #[test]
     fn names_are_counted_and_listed_on_their_home_lane() {
         let mut registry = Registry::default();
         for name in ["a", "b", "ab", "away"] {
             change(&mut registry, 1, Kind::Channel, name, true);
         }
         assert_eq!((registry.channels(), registry.patterns()), (3, 0));
-        assert_eq!(registry.count(Kind::Channel, b"a"), 1);
-        assert_eq!(registry.count(Kind::Channel, b"away"), 0);
-        assert_eq!(registry.count(Kind::Channel, b"z"), 0);
+        assert_eq!(registry.count(Kind::Channel, b"a", Audience::All), 1);
+        assert_eq!(registry.count(Kind::Channel, b"away", Audience::All), 0);
+        assert_eq!(registry.count(Kind::Channel, b"z", Audience::All), 0);
         let mut all = Vec::new();
         let mut cursor = 0;
         loop {
-            cursor = registry.scan(Kind::Channel, cursor, 2, |name, _| all.push(name.to_vec()));
+            cursor = registry
+                .scan(Kind::Channel, Audience::All, cursor, 2, |name| all.push(name.to_vec()));
             if cursor == 0 {
                 break;
             }

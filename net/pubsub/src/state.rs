@@ -224,11 +224,12 @@ impl PubSub {
         self.queues.remove(message.source, message.cost());
     }
 
-    /// Publishes keyspace notifications.
+    /// Publishes keyspace notifications. `owner_of` returns the lane that owns a key.
     pub fn notify(
         &mut self,
         mut notices: Vec<Notice>,
         classes: NoticeClasses,
+        owner_of: impl Fn(&[u8]) -> LaneId,
         mailer: &mut Mailer,
         sink: &mut impl Sink,
     ) {
@@ -242,13 +243,20 @@ impl PubSub {
         if notices.len() <= ROUTED_NOTICES_MAX.get()
             || self.queues.lanes().any(|lane| self.queues.overflows(lane, Source::Bursts))
         {
-            for message in notices.iter().flat_map(|it| notices::messages(it, classes)) {
+            for message in notices
+                .iter()
+                .flat_map(|it| notices::messages(it, Some(owner_of(&it.key)), classes))
+            {
                 self.publish(&message, mailer, sink);
             }
             return;
         }
         self.end_run(sink);
-        for burst in notices::bursts(notices, classes).map(Arc::new) {
+        let with_owner = |notice: Notice| {
+            let owner = owner_of(&notice.key);
+            (notice, owner)
+        };
+        for burst in notices::bursts(notices.into_iter().map(with_owner), classes).map(Arc::new) {
             for lane in self.queues.lanes() {
                 self.queues.add(lane, Source::Bursts, burst.cost);
                 if lane != self.lane {

@@ -79,11 +79,6 @@ impl Subscribers {
         self.matching(message).map(|(_, ids)| ids.len()).sum()
     }
 
-    /// Returns how many connections are subscribed to a name.
-    pub fn count(&self, kind: Kind, name: &[u8]) -> usize {
-        self.names.get(kind, name).map_or(0, Connections::len)
-    }
-
     /// Returns the number of distinct patterns.
     pub fn patterns(&self) -> usize {
         self.names.len(Kind::Pattern)

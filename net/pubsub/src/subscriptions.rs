@@ -35,6 +35,7 @@ pub struct Subscriptions {
     slice: Option<Box<Slice>>,
     /// The number of commands that were applied whole and have not been confirmed.
     unconfirmed: usize,
+    is_of_lane_port: bool,
 }
 
 /// The slice that lanes are registering.
@@ -66,6 +67,10 @@ pub(crate) fn charge(budget: &mut usize, name: &[u8]) {
 }
 
 impl Subscriptions {
+    pub(crate) fn new(is_of_lane_port: bool) -> Self {
+        Self { is_of_lane_port, ..Self::default() }
+    }
+
     pub fn of(&self, kind: Kind) -> &BTreeSet<Bytes> {
         &self.names[kind as usize]
     }
@@ -197,7 +202,12 @@ impl Subscriptions {
             {
                 charge(budget, &name);
                 self.bytes -= bytes_of(&name);
-                changes.push(Change { kind, name, is_added: false });
+                changes.push(Change {
+                    kind,
+                    name,
+                    is_added: false,
+                    is_of_lane_port: self.is_of_lane_port,
+                });
             }
         }
         changes
@@ -229,7 +239,12 @@ impl Subscriptions {
         if let Some(name) = name.filter(|_| is_changed) {
             self.bytes =
                 if is_added { self.bytes + bytes_of(&name) } else { self.bytes - bytes_of(&name) };
-            update.changes.push(Change { kind, name, is_added });
+            update.changes.push(Change {
+                kind,
+                name,
+                is_added,
+                is_of_lane_port: self.is_of_lane_port,
+            });
         }
         has_more
     }

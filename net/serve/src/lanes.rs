@@ -163,7 +163,9 @@ impl Lanes {
 
     fn post_socket(&self, lane: LaneId, message: Message) -> Result<(), OwnedFd> {
         self.0.post(lane, message).map_err(|message| match message {
-            Message::Serve(socket, _) | Message::Import(socket) => socket,
+            Message::Serve(socket, _) | Message::ServeUser(socket, _) | Message::Import(socket) => {
+                socket
+            }
             Message::Run(_)
             | Message::Requests(_)
             | Message::Tls(_)
@@ -264,6 +266,11 @@ impl Lanes {
     /// The names of the origins that are failing, and have shown that lately.
     pub fn failing_origins(&self) -> Vec<String> {
         failing(&self.0.origins).map(str::to_owned).collect()
+    }
+
+    /// How many commands the layout `spread` has refused lately.
+    pub fn layout_refusals(&self) -> u64 {
+        self.0.layout_refusals.recent(clock::now().steady)
     }
 
     /// Whether the server has not been told to end.

@@ -420,6 +420,9 @@ impl Server {
         self.shared.wait_for_end();
         self.tls_listeners.clear();
         info!("draining");
+        if self.shared.delayed_flush.cancel() {
+            tracing::warn!("A delayed flush_all will not run, because the server stops.");
+        }
         let since = Instant::now();
         while since.elapsed() < DRAIN_MAX {
             if self.shared.lines.iter().all(|line| line.drained.load(Ordering::Acquire)) {

@@ -141,6 +141,8 @@ pub struct Session {
     /// The client has read in INFO that this is a single server, and gets the same answer from then
     /// on.
     pub knows_single: bool,
+    /// Until `commands` has reached this, a client of a lane port may not know that shards have left the lane.
+    pub knows_map_after: u64,
     /// The client has sent `READONLY`.
     pub read_only: bool,
     /// The consistency requirements of the client's reads (`CLIENT READS`).
@@ -201,6 +203,7 @@ impl Session {
             level: Level::Async,
             no_evict: false,
             knows_single: false,
+            knows_map_after: 0,
             read_only: false,
             reader: Reader::default(),
             at_replica: None,

@@ -6,7 +6,7 @@
 //! ```
 
 use ringlane_memcached::{
-    KEY_BYTES_MAX, Keyspace, LINE_BYTES_MAX, Options, Translator, UNANSWERED_MAX,
+    Host, KEY_BYTES_MAX, Keyspace, LINE_BYTES_MAX, Options, Statistics, Translator, UNANSWERED_MAX,
 };
 use ringlane_resp::{Limits, Parser, Step};
 
@@ -68,6 +68,7 @@ fn check_replies(resp: &[u8], piece_bytes: usize) {
     let [whole, split] = [usize::MAX, piece_bytes].map(|piece_bytes| {
         let mut connection = Connection::new(0);
         connection.send(b"gets a b\r\nmg k v t s\r\nma k v\r\nmn\r\nme k\r\nstats\r\ndelete k\r\n");
+        connection.send(b"flush_all 9\r\nlru_crawler metadump all\r\n");
         connection.reply(resp, piece_bytes);
         connection.output
     });
@@ -78,6 +79,7 @@ fn check_replies(resp: &[u8], piece_bytes: usize) {
 struct Connection {
     translator: Translator,
     options: Options,
+    statistics: Statistics,
     is_logged_in: bool,
     parser: Parser,
     unparsed: Vec<u8>,
@@ -97,7 +99,14 @@ impl Connection {
         let item_bytes_max = if settings & 8 == 0 { 1 << 30 } else { 16 };
         Self {
             translator: Translator::new(needs_login),
-            options: Options { item_bytes_max, keyspace, connections_max: 1 },
+            options: Options {
+                item_bytes_max,
+                keyspace,
+                refusable_bytes_min: if settings & 64 == 0 { usize::MAX } else { 4 },
+                has_logins: needs_login || settings & 16 != 0,
+                is_upgraded: settings & 32 == 0,
+            },
+            statistics: Statistics::new(1),
             is_logged_in: !needs_login,
             parser: Parser::default(),
             unparsed: Vec::new(),
@@ -146,8 +155,11 @@ impl Connection {
     }
 
     fn reply(&mut self, resp: &[u8], piece_bytes: usize) {
+        let (options, statistics) = (&self.options, &self.statistics);
+        let host =
+            Host { options, statistics, lane: 0, unix_seconds: 1 << 30, may_flush: &|| true };
         for piece in resp.chunks(piece_bytes) {
-            self.translator.translate_replies(piece, &mut self.output);
+            self.translator.translate_replies(piece, &host, &mut self.output);
         }
         self.check_memory();
     }
@@ -231,6 +243,10 @@ impl Connection {
             [b"FLUSHDB"] if self.options.keyspace == Keyspace::Whole => &["+OK\r\n"],
             [b"INVALIDATE", b"CLASS", b"c"] | [b"QUIT"] => &["+OK\r\n"],
             [b"INFO", _, _, _, _, _, _, _] => &["$12\r\ndb0:keys=3\r\n\r\n"],
+            [b"SCAN", b"0", b"MATCH", _, b"COUNT", _, b"TYPE", b"string"] => {
+                &["*2\r\n$1\r\n7\r\n*2\r\n$3\r\np:a\r\n$5\r\np:b c\r\n", "*2\r\n$1\r\n7\r\n*0\r\n"]
+            }
+            [b"SCAN", b"7", ..] => &["*2\r\n$1\r\n0\r\n*2\r\n$0\r\n\r\n$3\r\np:d\r\n"],
             [b"AUTH", _, _] => &["+OK\r\n", "-WRONGPASS invalid password\r\n"],
             [b"PING"] if self.is_logged_in => &["+PONG\r\n"],
             [b"PING"] => &["-NOAUTH Authentication required.\r\n"],

@@ -33,6 +33,7 @@ from support.memcached import (
     REFERENCE_MEMCACHED,
     Response,
     Wire,
+    full_cas,
     packet,
     running_memcached,
     serving,
@@ -340,7 +341,7 @@ class Comparison:
         assert reply == expected
         assert bool(our_cas) == bool(their_cas), reply
         # Every dialect accepts both forms, so later requests use the one that came first.
-        short = short_cas(our_cas)
+        short = short_cas(full_cas(our_cas))
         if their_cas:
             assert self.ours_of.setdefault(their_cas, short) == short, f"the CAS value changed: {reply}"
         # A value that expires at once gets no stamp.

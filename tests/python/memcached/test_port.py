@@ -1,14 +1,15 @@
 """What only a whole server shows of the memcached port: its limits, its settings and the ends of connections."""
 
 import contextlib
+import itertools
 import re
 import socket
 
 import pytest
 
-from support.cluster import until
+from support.cluster import free_port, until
 from support.deployment import busiest_port
-from support.memcached import KINDS, OpenCluster, Wire, packet, serving, short_cas
+from support.memcached import KINDS, OpenCluster, Wire, double_cas, packet, serving, short_cas
 from support.nodes import connect
 from support.server import Server
 
@@ -230,6 +231,44 @@ def test_a_full_cache_keeps_no_value_that_a_client_has_replaced_or_invalidated()
             assert replies in (b"HD\r\nHD X W\r\n", OUT_OF_MEMORY + b"EN\r\n")
 
 
+@pytest.mark.parametrize("kind", ["standalone", "single", "spread"])
+def test_a_full_cache_counts_and_fails_writes_as_memcached_does(tmp_path, kind):
+    """In a cluster one node is full, so some writes are refused for the sake of their replica."""
+    with contextlib.ExitStack() as stack:
+        settings = {"maxmemory_policy": "noeviction", "lanes": 2}
+        if kind == "standalone":
+            servers = [stack.enter_context(Server(memcached_port=0, **settings))]
+        else:
+            cluster = stack.enter_context(OpenCluster(tmp_path, layout=kind, **settings))
+            cluster.start_all()
+            servers = list(cluster.servers.values())
+        wire = stack.enter_context(Wire(servers[0].memcached_port))
+        client = stack.enter_context(connect(servers[0].port, None))
+        keys = [b"%d" % number for number in range(40)]
+        for name in (b"n", b"set", b"ms", b"binary", b"add"):
+            assert wire.ask(b"".join(store(name + key, b"9") for key in keys)) == b"STORED\r\n" * len(keys)
+        client.mset({f"full:{number}": bytes(10_000) for number in range(2000)})
+        with connect(servers[-1].port, None) as at_full_node:
+            at_full_node.config_set("maxmemory", "1mb")
+        probes = b"".join(store(b"probe" + key, b"v") for key in keys)
+        until(lambda: wire.ask(probes) == OUT_OF_MEMORY * len(keys))
+        # A long value is refused while it arrives.
+        for key, value in zip(keys, itertools.cycle([b"v", bytes(900_000)])):
+            assert wire.ask(b"incr n%s 1\r\ndecr n%s 3\r\n" % (key, key)) == b"10\r\n7\r\n"
+            assert wire.ask(b"ma new%s N0\r\n" % key) == OUT_OF_MEMORY
+            assert wire.ask(store(b"add" + key, value, b"append")) == OUT_OF_MEMORY
+            assert wire.ask(store(b"set" + key, value)) == OUT_OF_MEMORY
+            assert wire.ask(b"ms ms%s %d MA\r\n%s\r\n" % (key, len(value), value)) == OUT_OF_MEMORY
+            with Wire(servers[0].memcached_port) as binary:
+                binary.send(packet(GET, b"binary" + key))
+                binary.send(
+                    packet(SET, b"binary" + key, bytes(8), value, binary.response().cas) + packet(NOOP)
+                )
+                assert [binary.response().status for _ in range(2)] == [0x82, 0]
+            left = client.mget(name + key for name in (b"add", b"set", b"ms", b"binary"))
+            assert left == [b"9", None, None, None]
+
+
 def test_a_key_of_another_type_is_a_miss_that_set_replaces():
     with running() as (_, wire, client):
         client.rpush("k", "element")
@@ -262,7 +301,42 @@ def test_a_read_creates_no_stamp():
         client.set("k", "other")
         assert wire.ask(store(b"k", b"w", b"cas", b" %d" % digest)) == b"EXISTS\r\n"
         assert wire.ask(store(b"k", b"w", b"cas", b" %d" % cas())) == b"STORED\r\n"
-        assert cas() == int(client.execute_command("META", "k")[b"version"]) >= 1 << 52
+        assert cas() == double_cas(int(client.execute_command("META", "k")[b"version"])) >= 1 << 52
+
+
+def test_a_cas_value_survives_a_double_and_every_form_is_accepted():
+    with running() as (server, wire, client), Wire(server.memcached_port) as binary:
+        for form in [int, short_cas, double_cas] * 100:
+            assert wire.ask(store(b"k", b"v")) == b"STORED\r\n"
+            stamp = int(client.execute_command("META", "k")[b"version"])
+            binary.send(packet(GET, b"k"))
+            reported = int(wire.ask(b"gets k\r\n").split()[4])
+            assert int(float(reported)) == reported == binary.response().cas == double_cas(stamp)
+            swap = store(b"k", b"w", b"cas", b" %d" % form(stamp))
+            assert wire.ask(swap * 2) == b"STORED\r\nEXISTS\r\n"
+
+
+def test_a_unix_socket_serves_the_same_items(tmp_path):
+    path = tmp_path / "memcached.sock"
+    with (
+        running(port=free_port(), memcached_unixsocket=path, unixsocketperm=660) as (server, wire, _),
+        Wire(path) as local,
+    ):
+        assert f" memcached-unixsocket={path}" in server.ready_line
+        assert path.stat().st_mode & 0o777 == 0o660
+        assert local.ask(store(b"k", b"v")) == b"STORED\r\n"
+        assert wire.ask(b"get k\r\n") == found(b"k", b"v") + b"END\r\n"
+    assert not path.exists()
+
+
+def test_a_client_with_credentials_can_use_a_server_without_logins():
+    with running() as (_, wire, client):
+        login = packet(0x20) + packet(0x21, b"PLAIN", value=b"\0app\0word")
+        wire.send(login + binary_set(b"k", b"v"))
+        assert [wire.response().status for _ in range(3)] == [0x81, 0, 0]
+        client.execute_command("ACL SETUSER app on >other ~* +@all")
+        wire.send(login)
+        assert [wire.response().status for _ in range(2)] == [0, 0x20]
 
 
 def test_renamed_commands_work_and_disabled_ones_fail():

@@ -21,6 +21,7 @@ from support.cluster import free_port, until
 from support.deployment import KEYS
 from support.faulty_disk import journal_files
 from support.ledger import Ledger
+from support.memcached import Wire
 from support.nodes import PASSWORD, connect, is_listening
 from support.origins import attempt
 from support.persistence import (
@@ -358,6 +359,24 @@ def test_a_second_process_leaves_a_locked_journal_alone(instance):
         assert second.restart(appendonly="no").set("second", 1)
         second.stop()
     assert instance.restart().keys() == [b"first"]
+
+
+def test_a_memcached_write_waits_while_the_server_loads(instance, disk):
+    kind = next(iter(FORMATS))
+    instance.start(**FORMATS[kind]).mset({"deleted": "old", "replaced": "old"})
+    instance.stop()
+    port = free_port()
+    with disk.stalled("read", f".{kind}") as wait_for_hit:
+        instance.launch(memcached_port=port)
+        wait_for_hit()
+        until(lambda: is_listening(port))
+        with Wire(port) as wire:
+            wire.send(b"set login 0 0 %d\r\ndefault %s\r\n" % (8 + len(PASSWORD), PASSWORD.encode()))
+            assert wire.line() == b"STORED\r\n"
+            assert wire.ask(b"get deleted\r\n").startswith(b"SERVER_ERROR LOADING")
+            wire.send(b"delete deleted noreply\r\nset replaced 0 0 3 noreply\r\nnew\r\n")
+    instance.wait_until_ready()
+    until(lambda: instance.client.mget("deleted", "replaced") == [None, b"new"])
 
 
 @pytest.mark.parametrize("kind", FORMATS)

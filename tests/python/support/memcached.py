@@ -5,6 +5,7 @@ import getpass
 import socket
 import struct
 import subprocess
+import time
 from typing import NamedTuple
 
 import pytest
@@ -15,6 +16,7 @@ from support.peers import DEBIAN
 from support.server import PATIENCE_SECONDS, ROOT, Server
 
 DEBIAN_MEMCACHED = DEBIAN / "usr/bin/memcached"
+MEMCACHED_TOOL = DEBIAN / "usr/share/memcached/scripts/memcached-tool"
 MEMCCAPABLE = "memccapable"
 
 # Only the stage `memcached` of the long tier installs these. The source has the Perl tests in t/, and `memcached-debug`.
@@ -24,6 +26,8 @@ NUTCRACKER = DEBIAN / "usr/sbin/nutcracker"
 
 # The parameters of a test that runs in CI against one server, and in the long tier against both layouts.
 KINDS = ["standalone", *(pytest.param(it, marks=pytest.mark.long) for it in ("single", "spread"))]
+DOUBLE_MODULUS = 2**52 - 47
+STAMP_TIME_SHIFT = 21
 HEADER = struct.Struct(">BBHBxHIIQ")
 
 
@@ -95,11 +99,16 @@ class Response(NamedTuple):
 
 
 class Wire:
-    """A connection without a client library; use it in a `with`."""
+    """A connection to a port or a Unix socket, without a client library; use it in a `with`."""
 
     def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if isinstance(port, int):
+            self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS)
+            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        else:
+            self.socket = socket.socket(socket.AF_UNIX)
+            self.socket.settimeout(PATIENCE_SECONDS)
+            self.socket.connect(str(port))
         self.input = self.socket.makefile("rb")
         self.send, self.read, self.line = self.socket.sendall, self.input.read, self.input.readline
 
@@ -119,6 +128,11 @@ class Wire:
             lines.append(line)
         return b"".join(lines)
 
+    def stats(self, group=b""):
+        *lines, end = self.ask(b"stats %s\r\n" % group).decode().splitlines()
+        assert end == "END"
+        return dict(line.split(" ", 2)[1:] for line in lines)
+
     def response(self):
         """Reads one response of the binary dialect."""
         header = self.read(HEADER.size)
@@ -126,6 +140,17 @@ class Wire:
         _, opcode, key_bytes, extras_bytes, status, body_bytes, opaque, cas = HEADER.unpack(header)
         parts = map(self.read, (extras_bytes, key_bytes, body_bytes - extras_bytes - key_bytes))
         return Response(opcode, status, opaque, cas, *parts)
+
+
+def double_cas(cas):
+    """The form of a CAS value that the text and binary dialects report."""
+    return cas if cas < 2**52 else cas % DOUBLE_MODULUS + 2**52
+
+
+def full_cas(reported):
+    """Undoes `double_cas` for a stamp of the last few days."""
+    tomorrow = int((time.time() + 86400) * 1000) << STAMP_TIME_SHIFT
+    return reported if reported < 2**52 else tomorrow - (tomorrow - (reported - 2**52)) % DOUBLE_MODULUS
 
 
 def short_cas(cas):

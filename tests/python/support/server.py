@@ -69,7 +69,8 @@ class Server:
         match = re.fullmatch(
             r"ready port=(\d+) lane-ports=([\d,]*)(?: http-port=(\d+))?"
             r"(?: tls-port=(\d+) tls-lane-ports=([\d,]+))?"
-            r"(?: memcached-port=(\d+))?(?: memcached-tls-port=(\d+))?(?: unixsocket=.+)?\n",
+            r"(?: memcached-port=(\d+))?(?: memcached-tls-port=(\d+))?"
+            r"(?: (?:memcached-)?unixsocket=.+)?\n",
             line,
         )
         if not match:

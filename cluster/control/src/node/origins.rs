@@ -1,6 +1,8 @@
-//! Shows in the status how each node fares with its origins, and the alerts about them.
+//! Shows in the status how each node fares with its origins, the alerts about them, and the commands that the layout
+//! has refused.
 
 use ringlane_cluster_core::Standing;
+use ringlane_cluster_core::layout::Layout;
 
 use super::Node;
 use crate::admin_api::{AlertStatus, OriginsReport, Question, Status};
@@ -19,6 +21,7 @@ impl Node {
 
     /// `status` must have the nodes of the table, in their order.
     pub fn describe_origins(&self, status: &mut Status) {
+        let (mut refusals, mut refusing) = (0_u64, Vec::new());
         for ((node, facts), of_node) in self.control.table().nodes().zip(&mut status.nodes) {
             let report = if node == self.me() {
                 Some(self.own_origins())
@@ -27,6 +30,8 @@ impl Node {
             };
             if let Some(report) = report.filter(|_| facts.standing != Standing::Removed) {
                 of_node.origins = report.origins;
+                refusals = refusals.saturating_add(report.layout_refusals);
+                refusing.extend((report.layout_refusals > 0).then(|| of_node.address.clone()));
                 for alert in report.alerts {
                     add_alert(&mut status.alerts, alert, &of_node.address);
                 }
@@ -36,6 +41,14 @@ impl Node {
             format!("the alert {name} is firing on {}. {summary}", nodes.join(", "))
         };
         status.warnings.extend(status.alerts.iter().map(warning));
+        if refusals > 0 && status.layout.as_deref() == Some(Layout::Spread.name()) {
+            status.warnings.push(format!(
+                "the layout spread has lately refused {refusals} {} on {}, and some programs ignore that. Set \
+                 `split-transactions yes` if they use transactions only as batches, or else run `ringlane cluster layout single`.",
+                if refusals == 1 { "command" } else { "commands" },
+                refusing.join(", ")
+            ));
+        }
     }
 
     fn own_origins(&self) -> OriginsReport {

@@ -1,7 +1,7 @@
 //! Implements `MC.COUNT`. Its counters are unsigned. Increments wrap around, and decrements stop at 0.
 
 use ringlane_base::short_cas::matches;
-use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, Value};
+use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, Store, Value};
 
 use super::options::{Options, Switches};
 use super::report::{Field, Refusal, Report};
@@ -26,8 +26,7 @@ pub fn count(context: &mut Context<'_>) -> Result<(), CommandError> {
         Err(_) if context.store.is_counter(key.bytes) => return Err(NOT_A_COUNTER),
         Err(_) => NewValue::Text(digits.format(counter).as_bytes()),
     };
-    context.store.set_incremented(&key, value, expiry)?;
-    context.store.annotate(&key, stamped(None));
+    write(context.store, &key, value, expiry)?;
     context.notify(NoticeClasses::STRING, "incrby", &key);
 
     let (mut report, now) = (Report::new(), context.store.now());
@@ -50,6 +49,27 @@ pub fn count(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     report.send(context.reply);
     Ok(())
+}
+
+/// As in memcached, a full cache refuses only a new counter. One that exists grows by a few bytes at most.
+fn write(
+    store: &mut Store,
+    key: &Key<'_>,
+    value: NewValue<'_>,
+    expiry: Expiry,
+) -> Result<(), CommandError> {
+    let (exists, was_admitted) = (expiry == Expiry::Keep, store.is_admitted());
+    if !exists && store.refuses_writes() {
+        store.note_refused();
+        return Err(CommandError::OutOfMemory);
+    }
+    store.set_admitted(was_admitted || exists);
+    let written = store.set_incremented(key, value, expiry);
+    if written.is_ok() {
+        store.annotate(key, stamped(None));
+    }
+    store.set_admitted(was_admitted);
+    Ok(written?)
 }
 
 fn next_state(

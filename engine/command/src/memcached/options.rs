@@ -69,6 +69,8 @@ bitflags! {
         /// `REFRESHES_BY_OLD_TTL` says this of `R` (the threshold for a refresh).
         const REPORTS_OLD_TTL = 1 << 11;
         const REFRESHES_BY_OLD_TTL = 1 << 12;
+        /// If the write runs out of memory, the old value is removed, as it is by a plain `set`.
+        const OUTDATES = 1 << 13;
     }
 }
 
@@ -166,6 +168,7 @@ impl Options {
             b'I' => self.switches |= Switches::INVALIDATES,
             b'x' => self.switches |= Switches::EMPTIES,
             b'd' => self.switches |= Switches::DECREMENTS,
+            b'o' => self.switches |= Switches::OUTDATES,
             _ => return None,
         }
         Some(())

@@ -4,7 +4,7 @@ use super::{count, read, write};
 
 commands! { MEMCACHED;
     "mc.count" AtLeast(2) Write First Single => Store(count::count), "key [options]"
-        [DENYOOM FAST NOSCRIPT NEEDS_UPGRADE PROTOCOL_5 KEEPS_INTEGERS] [STRING] ["RW access update"] []
+        [DENYOOM CHECKS_MEMORY FAST NOSCRIPT NEEDS_UPGRADE PROTOCOL_5 KEEPS_INTEGERS] [STRING] ["RW access update"] []
         String "1.0.0" "O(1)" "Internal: changes a counter for a memcached client.";
     "mc.get" AtLeast(2) Read First Single => Store(read::get), "key [options]"
         [FAST NOSCRIPT NEEDS_UPGRADE PROTOCOL_5 AWAITS_FILL] [STRING] ["RO access"] []

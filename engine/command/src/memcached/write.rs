@@ -73,7 +73,8 @@ pub fn store(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// may never read the error, and would then keep getting the outdated value.
 #[cold]
 fn drop_outdated(context: &mut Context<'_>, key: &Key<'_>, options: &Options) {
-    let is_outdated = matches!((options.mode, options.cas), (Mode::Set, None) | (Mode::Delete, _));
+    let is_outdated = options.has(Switches::OUTDATES)
+        || matches!((options.mode, options.cas), (Mode::Set, None) | (Mode::Delete, _));
     if is_outdated
         && context.store.peek_shape(key).is_some_and(|it| it.text_len.is_some())
         && !(writes_to_origin(context.store, key) || context.store.is_counter(key.bytes))

@@ -2,11 +2,18 @@
 
 use super::report::{Outcome, Report};
 use super::{Sink, code_of, is_denial};
+use crate::Options;
 use crate::packet::{Head, Operation, Packet, Status};
 
-pub fn put_reply(packet: Packet, key: &[u8], report: &Report, out: &mut Vec<u8>) -> Sink {
+pub fn put_reply(
+    packet: Packet,
+    key: &[u8],
+    report: &Report,
+    options: &Options,
+    out: &mut Vec<u8>,
+) -> Sink {
     let (operation, head) =
-        (packet.operation(), Head { key, cas: report.cas(), ..Head::default() });
+        (packet.operation(), Head { key, cas: report.cas(options), ..Head::default() });
     let is_read = matches!(operation, Operation::Get | Operation::GetAndTouch | Operation::Touch);
     match (operation, report.outcome) {
         (Operation::Stats, _) => return Sink::Stats,
@@ -37,7 +44,9 @@ pub fn put_reply(packet: Packet, key: &[u8], report: &Report, out: &mut Vec<u8>)
         (_, Outcome::OtherCas) | (Operation::Add, Outcome::NotStored) => {
             packet.put_status(Status::Exists, out);
         }
-        (_, Outcome::NotStored) => packet.put_status(Status::NotStored, out),
+        (_, Outcome::NotStored | Outcome::OutOfMemory | Outcome::Failed) => {
+            packet.put_status(Status::NotStored, out)
+        }
         (_, Outcome::NotANumber) => packet.put_status(Status::NotANumber, out),
     }
     Sink::Nowhere

@@ -35,7 +35,7 @@ pub fn put_reply(meta: Meta, echo: &[u8], report: &Report, out: &mut Vec<u8>) ->
         }
         (_, Outcome::Done) => line(b"HD"),
         (_, Outcome::Missing) => line(b"NF"),
-        (_, Outcome::NotStored) => line(b"NS"),
+        (_, Outcome::NotStored | Outcome::OutOfMemory | Outcome::Failed) => line(b"NS"),
         (_, Outcome::OtherCas) => line(b"EX"),
         (_, Outcome::NotANumber) => out.extend_from_slice(NOT_A_NUMBER),
     }
@@ -89,7 +89,7 @@ fn put_examination(key: &[u8], report: &Report, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn put_field(name: &[u8], number: Option<u64>, out: &mut Vec<u8>) {
+pub fn put_field(name: &[u8], number: Option<u64>, out: &mut Vec<u8>) {
     out.extend_from_slice(name);
     match number {
         Some(number) => put_number(out, number),

@@ -1,15 +1,22 @@
 //! Reads RESP2 replies piece by piece, and pairs them with the pending requests. Values are passed on as they arrive.
 
 mod binary;
+mod listing;
 mod meta;
 mod report;
 pub mod stats;
 mod text;
 
+use crate::listing::Listing;
 use crate::packet::Packet;
 use crate::pending::{Form, Pending, Text};
-use crate::{INFO_BYTES_MAX, REPLY_LINE_BYTES_MAX, decimal};
-use report::{Outcome, Report};
+use crate::statistics::Tally;
+use crate::{DURATION_MAX, Flush, Host, INFO_BYTES_MAX, REPLY_LINE_BYTES_MAX, decimal};
+pub use report::Outcome;
+use report::Report;
+
+const MAY_NOT_FLUSH: &[u8] =
+    b"NOPERM this user may not run the command behind flush_all, or it is disabled";
 
 /// What becomes of the bulk string that is being read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,6 +26,7 @@ enum Sink {
     /// These bytes follow it.
     Client(&'static [u8]),
     Stats,
+    Listing,
 }
 
 #[derive(Debug, Default)]
@@ -28,7 +36,10 @@ pub struct Replies {
     pub failed_reads: u64,
     /// Whether the login that has just been answered was accepted.
     pub login: Option<bool>,
-    /// The beginning of a line, or of the reply to `INFO`.
+    pub last_outcome: Outcome,
+    pub flush: Option<Flush>,
+    pub listing: Option<Box<Listing>>,
+    /// The beginning of a line, or of a string in the reply to `INFO` or `SCAN`.
     partial: Vec<u8>,
     /// The bytes of a bulk string that are still to come, including its terminator.
     bulk_left: usize,
@@ -41,12 +52,18 @@ pub struct Replies {
 }
 
 impl Replies {
-    pub fn translate(&mut self, mut resp: &[u8], pending: &mut Pending, out: &mut Vec<u8>) {
+    pub fn translate(
+        &mut self,
+        mut resp: &[u8],
+        pending: &mut Pending,
+        host: &Host<'_>,
+        out: &mut Vec<u8>,
+    ) {
         while !resp.is_empty() && !self.is_finished {
             self.is_solicited.get_or_insert(!pending.is_empty());
             if self.bulk_left > 0 {
                 let (piece, later) = resp.split_at(self.bulk_left.min(resp.len()));
-                self.read_bulk(piece, pending, out);
+                self.read_bulk(piece, pending, host, out);
                 resp = later;
                 continue;
             }
@@ -54,18 +71,18 @@ impl Replies {
                 return self.keep(resp, REPLY_LINE_BYTES_MAX);
             };
             if self.partial.is_empty() {
-                self.read_line(&resp[..end.min(REPLY_LINE_BYTES_MAX)], pending, out);
+                self.read_line(&resp[..end.min(REPLY_LINE_BYTES_MAX)], pending, host, out);
             } else {
                 self.keep(&resp[..end], REPLY_LINE_BYTES_MAX);
                 let line = std::mem::take(&mut self.partial);
-                self.read_line(&line, pending, out);
+                self.read_line(&line, pending, host, out);
             }
             resp = &resp[end + 1..];
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.partial.capacity()
+        self.partial.capacity() + self.listing.as_ref().map_or(0, |it| it.memory_bytes())
     }
 
     fn keep(&mut self, bytes: &[u8], bytes_max: usize) {
@@ -78,7 +95,16 @@ impl Replies {
         pending.oldest().filter(|_| self.elements_left == 0 && self.is_solicited == Some(true))
     }
 
-    fn read_line(&mut self, line: &[u8], pending: &mut Pending, out: &mut Vec<u8>) {
+    fn read_line(
+        &mut self,
+        line: &[u8],
+        pending: &mut Pending,
+        host: &Host<'_>,
+        out: &mut Vec<u8>,
+    ) {
+        if pending.tally() == Tally::Flush && self.accept_delayed_flush(pending, host, out) {
+            return self.end_element(pending, host, out);
+        }
         match line.strip_suffix(b"\r").unwrap_or(line) {
             b"$-1" | b"*-1" | b"*0" | b":0" => self.report.outcome = Outcome::Missing,
             [b'*', count @ ..] => {
@@ -94,27 +120,67 @@ impl Replies {
             [b'+', text @ ..] => self.report.read(text),
             [b'-', message @ ..] => {
                 self.read_error(message, pending, out);
-                return self.end_element(pending, out);
+                return self.end_element(pending, host, out);
             }
             _ => {}
         }
-        self.sink = self.request(pending).map_or(Sink::Nowhere, |it| self.answer(it, out));
+        self.sink = match self.request(pending) {
+            _ if self.listing.is_some() && self.is_scan_string(pending) => Sink::Listing,
+            Some(request) => self.answer(request, host, out),
+            None => Sink::Nowhere,
+        };
         if self.bulk_left == 0 {
-            self.end_element(pending, out);
+            self.end_element(pending, host, out);
         }
+    }
+
+    fn is_scan_string(&self, pending: &Pending) -> bool {
+        self.bulk_left > 0 && matches!(pending.oldest(), Some((Form::Scan, _)))
+    }
+
+    /// Answers the oldest request, whatever the server has replied, if it is a delayed flush.
+    #[cold]
+    fn accept_delayed_flush(
+        &mut self,
+        pending: &Pending,
+        host: &Host<'_>,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let Some((form, &[a, b, c, d])) = self.request(pending) else { return false };
+        if (host.may_flush)() {
+            let time = u32::from_be_bytes([a, b, c, d]);
+            let now = if time > DURATION_MAX { host.unix_seconds } else { 0 };
+            self.flush = Some(Flush::Delayed(u64::from(time).saturating_sub(now)));
+            self.answer((form, b""), host, out);
+        } else {
+            self.report.outcome = Outcome::Failed;
+            put_error(form, MAY_NOT_FLUSH, out);
+        }
+        true
     }
 
     /// Writes a reply up to its value.
     #[inline]
-    fn answer(&mut self, (form, echo): (Form, &[u8]), out: &mut Vec<u8>) -> Sink {
+    fn answer(&mut self, (form, echo): (Form, &[u8]), host: &Host<'_>, out: &mut Vec<u8>) -> Sink {
         if form.is_login() {
             self.login = Some(true);
         }
         match form {
-            Form::Fixed | Form::Attached | Form::Closing => Sink::Nowhere,
-            Form::Text(text) => text::put_reply(text, echo, &self.report, out),
+            Form::Fixed | Form::Attached | Form::Closing | Form::Scan => Sink::Nowhere,
+            Form::Listed => {
+                if let Some(listing) = &mut self.listing
+                    && self.report.outcome == Outcome::Done
+                    && listing.admits_item()
+                {
+                    listing::put_item(listing.format(), echo, &self.report, host, out);
+                }
+                Sink::Nowhere
+            }
+            Form::Text(text) => text::put_reply(text, echo, &self.report, host.options, out),
             Form::Meta(meta) => meta::put_reply(meta, echo, &self.report, out),
-            Form::Binary(packet) => binary::put_reply(packet, echo, &self.report, out),
+            Form::Binary(packet) => {
+                binary::put_reply(packet, echo, &self.report, host.options, out)
+            }
         }
     }
 
@@ -130,6 +196,14 @@ impl Replies {
             self.is_finished = true;
         }
         let Some((form, _)) = self.request(pending) else { return };
+        let is_full = code_of(message) == b"OOM";
+        self.report.outcome = if is_full { Outcome::OutOfMemory } else { Outcome::Failed };
+        if form == Form::Listed && is_denial(message) && message.ends_with(b" key") {
+            // The listing leaves out the keys that the user may not read.
+            return;
+        }
+        // Tools would wait forever for the last line of a listing.
+        self.is_finished |= matches!(form, Form::Scan | Form::Listed);
         if form.is_login() {
             self.login = Some(false);
         }
@@ -144,39 +218,63 @@ impl Replies {
         put_error(form, message, out);
     }
 
-    fn read_bulk(&mut self, piece: &[u8], pending: &mut Pending, out: &mut Vec<u8>) {
+    fn read_bulk(
+        &mut self,
+        piece: &[u8],
+        pending: &mut Pending,
+        host: &Host<'_>,
+        out: &mut Vec<u8>,
+    ) {
         let content = &piece[..piece.len().min(self.bulk_left.saturating_sub(2))];
         match self.sink {
             Sink::Nowhere => {}
             Sink::Client(_) => out.extend_from_slice(content),
             Sink::Stats => self.keep(content, INFO_BYTES_MAX),
+            Sink::Listing => {
+                self.keep(content, self.listing.as_ref().map_or(0, |it| it.string_bytes_max()));
+            }
         }
         self.bulk_left -= piece.len();
         if self.bulk_left == 0 {
-            self.end_element(pending, out);
+            self.end_element(pending, host, out);
         }
     }
 
-    fn end_element(&mut self, pending: &mut Pending, out: &mut Vec<u8>) {
+    fn end_element(&mut self, pending: &mut Pending, host: &Host<'_>, out: &mut Vec<u8>) {
+        if let (Sink::Listing, Some(listing)) = (self.sink, &mut self.listing) {
+            listing.add_string(&self.partial);
+            self.partial.clear();
+        }
         if self.elements_left > 0 {
             self.elements_left -= 1;
             return;
         }
         if let Some((form, echo)) = self.request(pending) {
+            let (tally, outcome) = (pending.tally(), self.report.outcome);
             match std::mem::take(&mut self.sink) {
+                _ if tally == Tally::Flush => {
+                    if echo.is_empty() && outcome == Outcome::Done {
+                        self.flush = Some(Flush::Done);
+                    }
+                }
                 Sink::Nowhere if matches!(form, Form::Fixed | Form::Closing) => {
                     out.extend_from_slice(echo);
                 }
-                Sink::Nowhere => {}
+                Sink::Nowhere | Sink::Listing => {}
                 Sink::Client(end) => out.extend_from_slice(end),
-                Sink::Stats => stats::put_general(form, &std::mem::take(&mut self.partial), out),
+                Sink::Stats => {
+                    stats::put_group(form, echo, &std::mem::take(&mut self.partial), host, out);
+                }
             }
             self.is_finished |= matches!(form, Form::Closing);
+            self.last_outcome = outcome;
+            host.statistics.count(host.lane, tally, outcome);
             pending.pop();
             while !self.is_finished
                 && let Some((Form::Attached, echo)) = pending.oldest()
             {
                 out.extend_from_slice(echo);
+                host.statistics.count(host.lane, pending.tally(), Outcome::Done);
                 pending.pop();
             }
         }
@@ -189,7 +287,7 @@ pub fn put_error(form: Form, message: &[u8], out: &mut Vec<u8>) {
     match form {
         Form::Fixed | Form::Attached | Form::Closing => {}
         Form::Text(Text::BadChunk) => out.extend_from_slice(text::BAD_CHUNK),
-        Form::Text(_) | Form::Meta(_) => text::put_error(message, out),
+        Form::Scan | Form::Listed | Form::Text(_) | Form::Meta(_) => text::put_error(message, out),
         Form::Binary(packet) => binary::put_error(packet, message, out),
     }
 }

@@ -2,6 +2,8 @@
 
 use ringlane_base::short_cas;
 
+use crate::Options;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
     #[default]
@@ -10,6 +12,9 @@ pub enum Outcome {
     NotStored,
     OtherCas,
     NotANumber,
+    /// The last two stand for errors, which only `stats` looks at.
+    OutOfMemory,
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,12 +70,17 @@ impl Report {
     }
 
     /// A value that did not stay in the cache has no CAS value. It gets 1, because a write with 0 is unconditional.
-    pub fn cas(&self) -> u64 {
+    fn full_cas(&self) -> u64 {
         self.cas.max(u64::from(self.outcome == Outcome::Done))
     }
 
+    /// The CAS value for the text and binary dialects.
+    pub fn cas(&self, options: &Options) -> u64 {
+        if options.is_upgraded { short_cas::fit_double(self.full_cas()) } else { self.short_cas() }
+    }
+
     pub fn short_cas(&self) -> u64 {
-        short_cas::shorten(self.cas())
+        short_cas::shorten(self.full_cas())
     }
 
     pub fn has_cas(&self, cas: u64) -> bool {

@@ -3,13 +3,19 @@
 use super::report::{Outcome, Report};
 use super::{Sink, code_of};
 use crate::pending::Text;
-use crate::{put_all, put_number};
+use crate::{Options, put_all, put_number};
 
 pub const BAD_CHUNK: &[u8] = b"CLIENT_ERROR bad data chunk\r\n";
 pub const NOT_A_NUMBER: &[u8] = b"CLIENT_ERROR cannot increment or decrement non-numeric value\r\n";
 
 #[inline]
-pub fn put_reply(text: Text, key: &[u8], report: &Report, out: &mut Vec<u8>) -> Sink {
+pub fn put_reply(
+    text: Text,
+    key: &[u8],
+    report: &Report,
+    options: &Options,
+    out: &mut Vec<u8>,
+) -> Sink {
     let line: &[u8] = match (text, report.outcome) {
         (Text::Get { with_cas, is_alone }, _) if report.has_value => {
             put_all(out, [b"VALUE ", key, b" "]);
@@ -18,7 +24,7 @@ pub fn put_reply(text: Text, key: &[u8], report: &Report, out: &mut Vec<u8>) -> 
             put_number(out, report.value_bytes);
             if with_cas {
                 out.push(b' ');
-                put_number(out, report.cas());
+                put_number(out, report.cas(options));
             }
             out.extend_from_slice(b"\r\n");
             return Sink::Client(if is_alone { b"\r\nEND\r\n" } else { b"\r\n" });
@@ -29,7 +35,7 @@ pub fn put_reply(text: Text, key: &[u8], report: &Report, out: &mut Vec<u8>) -> 
         (Text::BadChunk, _) => BAD_CHUNK,
         (Text::Flush, _) => b"OK\r\n",
         (_, Outcome::Missing) => b"NOT_FOUND\r\n",
-        (_, Outcome::NotStored) => b"NOT_STORED\r\n",
+        (_, Outcome::NotStored | Outcome::OutOfMemory | Outcome::Failed) => b"NOT_STORED\r\n",
         (_, Outcome::OtherCas) => b"EXISTS\r\n",
         (_, Outcome::NotANumber) => NOT_A_NUMBER,
         (Text::Store | Text::Login, Outcome::Done) => b"STORED\r\n",

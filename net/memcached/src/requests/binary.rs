@@ -4,6 +4,7 @@ use super::{Step, Storage};
 use crate::commands::{Command, Letter};
 use crate::packet::{HEADER_BYTES, Operation, Packet, REQUEST_MAGIC, Status};
 use crate::pending::Form;
+use crate::statistics::Tally;
 use crate::{KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSION};
 
 /// With this expiry, a missing counter is not created.
@@ -77,14 +78,14 @@ impl Step<'_> {
         let Request { packet, extras, key, value_bytes, cas } = *request;
         let form = Form::Binary(packet);
         match packet.operation() {
-            Operation::Get => self.binary_read(request, Command::Get),
+            Operation::Get => self.binary_read(request, Command::Get, Tally::Get),
             Operation::GetAndTouch => {
                 self.letters().add_number(Letter::Ttl, number(extras));
-                self.binary_read(request, Command::Touch);
+                self.binary_read(request, Command::Touch, Tally::Touch);
             }
             Operation::Touch => {
                 self.letters().add(Letter::ReportsCas);
-                self.touch(key, number(extras) as u32, form);
+                self.touch(key, number(extras) as u32, form, Tally::Touch);
             }
             // With a CAS value, all three compare and swap.
             Operation::Add if cas == 0 => self.binary_store(request, Some(Letter::Add)),
@@ -128,13 +129,13 @@ impl Step<'_> {
         self.answer(|out| packet.put_status(status, out));
     }
 
-    fn binary_read(&mut self, request: &Request<'_>, command: Command) {
+    fn binary_read(&mut self, request: &Request<'_>, command: Command, tally: Tally) {
         self.letters().add(Letter::ReportsCas);
         self.letters().add_if(request.packet.is_quiet(), Letter::AmongMany);
         if request.packet.returns_key() {
             self.pending.echo().extend_from_slice(request.key);
         }
-        self.send_for_key(command, request.key, Form::Binary(request.packet));
+        self.send_for_key(command, request.key, Form::Binary(request.packet), tally);
     }
 
     fn binary_store(&mut self, request: &Request<'_>, mode: Option<Letter>) {
@@ -158,9 +159,9 @@ impl Step<'_> {
             letters.add_number(Letter::IfMissing, number(&extras[16..]));
         }
         letters.add_nonzero(Letter::Cas, request.cas);
-        letters.add_if(request.packet.operation() == Operation::Decrement, Letter::Decrements);
         letters.add(Letter::ReportsCas);
-        self.send_for_key(Command::Count, request.key, Form::Binary(request.packet));
+        let decrements = request.packet.operation() == Operation::Decrement;
+        self.count(request.key, decrements, Form::Binary(request.packet));
     }
 }
 

@@ -7,6 +7,7 @@ use crate::CREDENTIALS_BYTES_MAX;
 use crate::commands::Command;
 use crate::packet::{Packet, Status};
 use crate::pending::{Form, Text};
+use crate::statistics::Tally;
 
 const MECHANISM: &[u8] = b"PLAIN";
 
@@ -32,11 +33,19 @@ impl Step<'_> {
     }
 
     pub(super) fn list_mechanisms(&mut self, packet: Packet) {
-        self.answer(|out| packet.put_text(Status::Success, MECHANISM, out));
+        if self.options.has_logins {
+            self.answer(|out| packet.put_text(Status::Success, MECHANISM, out));
+        } else {
+            // From this, a client with credentials concludes that it needs none.
+            self.answer_status(packet, Status::UnknownCommand);
+        }
     }
 
     pub(super) fn begin_sasl_login(&mut self, packet: Packet, mechanism: &[u8], bytes: usize) {
-        if mechanism == MECHANISM && (1..=CREDENTIALS_BYTES_MAX).contains(&bytes) {
+        if !self.options.has_logins && !self.requests.needs_login {
+            self.answer(|out| packet.put_text(Status::Success, b"Authenticated", out));
+            self.discard(bytes);
+        } else if mechanism == MECHANISM && (1..=CREDENTIALS_BYTES_MAX).contains(&bytes) {
             self.requests.state = State::Credentials(bytes, Form::Binary(packet));
         } else {
             self.answer_status(packet, Status::Unauthorized);
@@ -62,7 +71,7 @@ impl Step<'_> {
             None => text_credentials(&text).map_err(|refusal| self.answer_line(refusal)),
         };
         if let Ok(arguments) = arguments {
-            self.send(Command::Auth, &arguments, form);
+            self.send(Command::Auth, &arguments, form, Tally::Login);
             self.requests.state = State::AwaitingLogin;
         }
         bytes

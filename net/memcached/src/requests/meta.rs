@@ -8,6 +8,7 @@ use super::words::{Words, time};
 use super::{BAD_FORMAT, Step, Storage};
 use crate::commands::{Command, Letter};
 use crate::pending::{Form, Meta, Verb};
+use crate::statistics::Tally;
 use crate::{KEY_BYTES_MAX, OPAQUE_BYTES_MAX, WORDS_MAX, decimal, put_all};
 
 const BAD_TOKEN: &str = "CLIENT_ERROR bad token in command line format";
@@ -140,7 +141,9 @@ impl Step<'_> {
                 // A lease needs the primary and the permission to write, as a new expiry does.
                 let writes = flags.has(b'T') || flags.has(b'N') || flags.has(b'R');
                 let command = if writes { Command::Touch } else { Command::Get };
-                self.send_for_key(command, key, form(Verb::Get { known_cas: cas.unwrap_or(0) }));
+                let tally = if flags.has(b'T') { Tally::Touch } else { Tally::Get };
+                let form = form(Verb::Get { known_cas: cas.unwrap_or(0) });
+                self.send_for_key(command, key, form, tally);
             }
             Verb::Set { value_bytes } => {
                 let (value_bytes, mode) = (value_bytes as usize, storage_mode(flags.mode)?);
@@ -156,25 +159,31 @@ impl Step<'_> {
                 self.delete(key, form(verb));
             }
             Verb::Count => {
-                match flags.mode {
-                    None | Some(b'I' | b'+') => {}
-                    Some(b'D' | b'-') => letters.add(Letter::Decrements),
+                let decrements = match flags.mode {
+                    None | Some(b'I' | b'+') => false,
+                    Some(b'D' | b'-') => true,
                     Some(_) => return Err("CLIENT_ERROR invalid mode for ma M token"),
-                }
+                };
                 letters.add_nonzero(Letter::Cas, cas.unwrap_or(0));
-                self.send_for_key(Command::Count, key, form(verb));
+                self.count(key, decrements, form(verb));
             }
             Verb::Examine => {
-                letters.0.clear();
-                for letter in [Letter::ReportsCas, Letter::ReportsTtl, Letter::ReportsUse] {
-                    letters.add(letter);
-                }
-                letters.add(Letter::OmitsValue);
-                letters.add(Letter::LeavesNoTrace);
-                self.send_for_key(Command::Get, key, form(verb));
+                self.add_examination_options();
+                self.send_for_key(Command::Get, key, form(verb), Tally::Examine);
             }
         }
         Ok(())
+    }
+
+    /// Replaces the options with those that ask for an item's metadata without using the item.
+    pub(super) fn add_examination_options(&mut self) {
+        let letters = self.letters();
+        letters.0.clear();
+        for letter in [Letter::ReportsCas, Letter::ReportsTtl, Letter::ReportsUse] {
+            letters.add(letter);
+        }
+        letters.add(Letter::OmitsValue);
+        letters.add(Letter::LeavesNoTrace);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Turns requests into RESP commands. This file has the states of the input, and the commands that all dialects share.
 
 mod binary;
+mod listing;
 mod login;
 mod meta;
 mod retrieval;
@@ -8,17 +9,18 @@ mod text;
 mod words;
 
 use crate::commands::{Command, Letter, Letters, put_bulk, put_length};
+use crate::listing::Listing;
 use crate::packet::{Operation, REQUEST_MAGIC, Status};
 use crate::pending::{Form, Pending, Text};
-use crate::replies::{put_error, stats};
-use crate::{CALL_BYTES_MAX, Keyspace, Options, put_all};
+use crate::replies::{Outcome, put_error, stats};
+use crate::statistics::Tally;
+use crate::{CALL_BYTES_MAX, DURATION_MAX, Keyspace, Options, put_all};
 use retrieval::Retrieval;
 
 /// The earliest expiry that counts as a date. It lies in 1970.
-const PAST: u32 = 30 * 24 * 60 * 60 + 1;
+const PAST: u32 = DURATION_MAX + 1;
 const BAD_FORMAT: &str = "CLIENT_ERROR bad command line format";
 const BAD_TIME: &str = "CLIENT_ERROR invalid exptime argument";
-const DELAYED_FLUSH: &str = "flush_all with a delay is not supported";
 
 /// What the next bytes are. The numbers count those that are still to come.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +34,12 @@ enum State {
     DiscardedLine,
     Credentials(usize, Form),
     AwaitingLogin,
+    /// The write of `Requests::outdated_key` has not been answered yet.
+    AwaitingWrite,
+    /// That write has run out of memory.
+    FailedWrite,
+    /// No input is read until the listing has ended.
+    Listing,
     /// A value that is too long to be skipped. It closes the connection.
     EndlessValue,
     Closed,
@@ -44,12 +52,15 @@ pub struct Requests {
     needs_login: bool,
     letters: Letters,
     credentials: Vec<u8>,
+    /// The key whose old value must be removed if the current write runs out of memory.
+    outdated_key: Option<Box<[u8]>>,
 }
 
 impl Requests {
     pub fn new(needs_login: bool) -> Self {
-        let (letters, credentials) = Default::default();
-        Self { state: State::FirstByte, is_binary: false, needs_login, letters, credentials }
+        let (letters, credentials, outdated_key) = Default::default();
+        let state = State::FirstByte;
+        Self { state, is_binary: false, needs_login, letters, credentials, outdated_key }
     }
 
     pub fn is_binary(&self) -> bool {
@@ -59,11 +70,13 @@ impl Requests {
     #[inline]
     pub fn awaits_replies(&self, pending: &Pending) -> bool {
         match self.state {
-            State::AwaitingLogin => true,
+            State::AwaitingLogin | State::AwaitingWrite => true,
             State::FirstByte
             | State::Request
             | State::Keys(_)
             | State::Credentials(..)
+            | State::FailedWrite
+            | State::Listing
             | State::EndlessValue => pending.is_full(),
             State::Value(_)
             | State::Terminator
@@ -76,6 +89,24 @@ impl Requests {
     pub fn end_login(&mut self, is_accepted: bool) {
         self.needs_login &= !is_accepted;
         self.state = State::Request;
+    }
+
+    /// Whether commands may follow that need no further input.
+    #[inline]
+    pub fn has_own_work(&self) -> bool {
+        matches!(self.state, State::Listing | State::AwaitingWrite | State::FailedWrite)
+    }
+
+    /// Takes the outcome of the last request, once all have been answered.
+    #[inline]
+    pub fn note_outcome(&mut self, outcome: Outcome) {
+        if matches!(self.state, State::AwaitingWrite) {
+            if outcome == Outcome::OutOfMemory {
+                self.state = State::FailedWrite;
+            } else {
+                (self.state, self.outdated_key) = (State::Request, None);
+            }
+        }
     }
 
     pub fn close(&mut self) {
@@ -101,12 +132,13 @@ struct Storage<'a> {
 pub struct Step<'a> {
     pub requests: &'a mut Requests,
     pub pending: &'a mut Pending,
+    pub listing: &'a mut Option<Box<Listing>>,
     pub options: &'a Options,
     pub resp: &'a mut Vec<u8>,
 }
 
 impl Step<'_> {
-    /// Returns how many bytes it has used, or None if it needs more. `input` is not empty.
+    /// Returns how many bytes it has used, or None if it needs more. `input` is empty only if `has_own_work`.
     #[inline]
     pub fn run(&mut self, input: &[u8]) -> Option<usize> {
         match self.requests.state {
@@ -148,7 +180,17 @@ impl Step<'_> {
                 Some(end + 1)
             }
             State::Credentials(left, form) => Some(self.read_credentials(input, left, form)),
-            State::AwaitingLogin => None,
+            State::AwaitingLogin | State::AwaitingWrite => None,
+            State::FailedWrite => {
+                let key = self.requests.outdated_key.take().unwrap_or_default();
+                self.requests.state = State::Request;
+                self.expire(&key, Tally::Nothing);
+                Some(0)
+            }
+            State::Listing => {
+                self.continue_listing();
+                Some(0)
+            }
             State::EndlessValue => {
                 self.quit();
                 Some(0)
@@ -163,11 +205,15 @@ impl Step<'_> {
 
     /// Answers with what `write` appends. Output arises only from RESP replies, so one is asked for if none is owed.
     fn answer(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.answer_as(Tally::Nothing, write);
+    }
+
+    fn answer_as(&mut self, tally: Tally, write: impl FnOnce(&mut Vec<u8>)) {
         write(self.pending.new_echo());
         if self.pending.is_empty() {
-            self.send(Command::Ping, &[], Form::Fixed);
+            self.send(Command::Ping, &[], Form::Fixed, tally);
         } else {
-            self.pending.push(Form::Attached);
+            self.pending.push(Form::Attached, tally);
         }
     }
 
@@ -182,7 +228,7 @@ impl Step<'_> {
 
     /// Closes the connection after the earlier replies and the echo.
     fn quit(&mut self) {
-        self.send(Command::Quit, &[], Form::Closing);
+        self.send(Command::Quit, &[], Form::Closing, Tally::Nothing);
         self.requests.close();
     }
 
@@ -190,14 +236,21 @@ impl Step<'_> {
         self.requests.state = if bytes == 0 { State::Request } else { State::Discarded(bytes) };
     }
 
-    fn send(&mut self, command: Command, arguments: &[&[u8]], form: Form) {
+    fn send(&mut self, command: Command, arguments: &[&[u8]], form: Form, tally: Tally) {
         command.put(arguments, self.resp);
-        self.pending.push(form);
+        self.pending.push(form, tally);
     }
 
     /// Writes a command up to its key. Returns false if the request has been refused instead.
     #[inline]
-    fn begin(&mut self, command: Command, arguments: usize, key: &[u8], form: Form) -> bool {
+    fn begin(
+        &mut self,
+        command: Command,
+        arguments: usize,
+        key: &[u8],
+        form: Form,
+        tally: Tally,
+    ) -> bool {
         let prefix = match &self.options.keyspace {
             Keyspace::Whole => None,
             Keyspace::Class { prefix, .. } => Some(prefix),
@@ -212,14 +265,14 @@ impl Step<'_> {
             self.resp.extend_from_slice(prefix);
         }
         put_all(self.resp, [key, b"\r\n"]);
-        self.pending.push(form);
+        self.pending.push(form, tally);
         true
     }
 
     /// Sends a command with a key and the options, if there are any.
-    fn send_for_key(&mut self, command: Command, key: &[u8], form: Form) {
+    fn send_for_key(&mut self, command: Command, key: &[u8], form: Form, tally: Tally) {
         let has_options = !self.letters().0.is_empty();
-        if self.begin(command, 1 + usize::from(has_options), key, form) && has_options {
+        if self.begin(command, 1 + usize::from(has_options), key, form, tally) && has_options {
             put_bulk(self.resp, &self.requests.letters.0);
         }
     }
@@ -236,9 +289,23 @@ impl Step<'_> {
         if let Some(cas) = cas {
             self.letters().add_number(Letter::Cas, cas);
         }
+        let is_plain = mode.is_none() && cas.is_none();
+        // As in memcached, a failed `ms` removes the old value in every mode, and a binary `SET` even with a CAS value.
+        let outdates = match form.packet() {
+            Some(packet) => packet.operation() == Operation::Set,
+            None => is_plain || matches!(form, Form::Meta(_)),
+        };
+        if outdates && !is_plain && self.options.is_upgraded {
+            self.letters().add(Letter::Outdates);
+        }
+        let compares = cas.is_some() && matches!(mode, None | Some(Letter::Replace));
+        let tally = if compares { Tally::Cas } else { Tally::Store };
         if value_bytes > item_bytes_max {
-            self.refuse_large(storage, form);
-        } else if self.begin(Command::Store, 3, key, form) {
+            self.refuse_large(key, outdates, form);
+        } else if self.begin(Command::Store, 3, key, form, tally) {
+            if outdates && value_bytes >= self.options.refusable_bytes_min {
+                self.requests.outdated_key = Some(key.into());
+            }
             put_length(self.resp, value_bytes);
             return self.expect_value(value_bytes);
         }
@@ -246,26 +313,23 @@ impl Step<'_> {
     }
 
     #[cold]
-    fn refuse_large(&mut self, storage: Storage<'_>, form: Form) {
+    fn refuse_large(&mut self, key: &[u8], outdates: bool, form: Form) {
         let write = |out: &mut Vec<u8>| match form.packet() {
             Some(packet) => packet.put_status(Status::TooLarge, out),
             None => put_error(form, b"object too large for cache", out),
         };
         let is_available = !matches!(self.options.keyspace, Keyspace::Unavailable(_));
-        // As in memcached, `ms` counts as a `set` in every mode, and the binary `SET` even with a CAS value.
-        let is_set = match form.packet() {
-            Some(packet) => packet.operation() == Operation::Set,
-            None => {
-                matches!(form, Form::Meta(_)) || (storage.mode.is_none() && storage.cas.is_none())
-            }
-        };
-        if !is_set || !is_available {
-            return self.answer(write);
+        if !outdates || !is_available {
+            return self.answer_as(Tally::TooLarge, write);
         }
-        // The old value is outdated. It expires, because DEL would also delete it at an origin.
         write(self.pending.new_echo());
+        self.expire(key, Tally::TooLarge);
+    }
+
+    /// Removes an outdated value, and answers with the echo. DEL would also delete the value at an origin.
+    fn expire(&mut self, key: &[u8], tally: Tally) {
         self.letters().0.clear();
-        self.touch(storage.key, PAST, Form::Fixed);
+        self.touch(key, PAST, Form::Fixed, tally);
     }
 
     fn expect_value(&mut self, bytes: usize) {
@@ -279,11 +343,16 @@ impl Step<'_> {
     fn end_value(&mut self) {
         self.resp.extend_from_slice(b"\r\n");
         put_bulk(self.resp, &self.requests.letters.0);
-        self.requests.state = State::Request;
+        self.requests.state = if self.requests.outdated_key.is_some() {
+            State::AwaitingWrite
+        } else {
+            State::Request
+        };
     }
 
     #[cold]
     fn cancel_write(&mut self) {
+        self.requests.outdated_key = None;
         self.letters().0.clear();
         self.letters().add(Letter::Cancel);
         if let Some(form) = self.pending.newest().filter(|it| **it != Form::Fixed) {
@@ -291,43 +360,54 @@ impl Step<'_> {
         }
     }
 
-    fn touch(&mut self, key: &[u8], time: u32, form: Form) {
+    fn touch(&mut self, key: &[u8], time: u32, form: Form, tally: Tally) {
         self.letters().add_number(Letter::Ttl, time);
         self.letters().add(Letter::OmitsValue);
-        self.send_for_key(Command::Touch, key, form);
+        self.send_for_key(Command::Touch, key, form, tally);
     }
 
     /// A deletion with options needs `MC.STORE`, because `DELEX` does not tell a missing key from a changed one.
     fn delete(&mut self, key: &[u8], form: Form) {
         self.pending.note_deletion();
         if self.letters().0.is_empty() {
-            self.send_for_key(Command::Del, key, form);
-        } else if self.begin(Command::Store, 3, key, form) {
+            self.send_for_key(Command::Del, key, form, Tally::Delete);
+        } else if self.begin(Command::Store, 3, key, form, Tally::Delete) {
             self.letters().add(Letter::Delete);
             put_length(self.resp, 0);
             self.end_value();
         }
     }
 
+    fn count(&mut self, key: &[u8], decrements: bool, form: Form) {
+        self.letters().add_if(decrements, Letter::Decrements);
+        let tally = if decrements { Tally::Decrement } else { Tally::Increment };
+        self.send_for_key(Command::Count, key, form, tally);
+    }
+
+    /// The echo of a delayed flush is its time. It is accepted in its turn, when the reply to a `PING` arrives.
     fn flush(&mut self, time: u32, form: Form) {
         match &self.options.keyspace {
-            _ if time != 0 && time != PAST => self.fail(form, DELAYED_FLUSH),
-            Keyspace::Whole => self.send(Command::FlushDb, &[], form),
-            Keyspace::Class { name, .. } => {
-                self.send(Command::Invalidate, &[b"CLASS", name.as_bytes()], form);
-            }
             Keyspace::Unavailable(message) => self.fail(form, message),
+            _ if time != 0 && time != PAST => {
+                self.pending.echo().extend_from_slice(&time.to_be_bytes());
+                self.send(Command::Ping, &[], form, Tally::Flush);
+            }
+            Keyspace::Whole => self.send(Command::FlushDb, &[], form, Tally::Flush),
+            Keyspace::Class { name, .. } => {
+                self.send(Command::Invalidate, &[b"CLASS", name.as_bytes()], form, Tally::Flush);
+            }
         }
     }
 
-    /// Returns false if there is no such group of statistics.
+    /// Returns false if there is no such group of statistics. The echo is the name of the group.
     fn stats(&mut self, group: &[u8], form: Form) -> bool {
-        let options = self.options;
-        match group {
-            b"" => self.send(Command::Info, &stats::SECTIONS, form),
-            b"settings" => self.answer(|out| stats::put_settings(form, options, out)),
-            b"slabs" | b"items" => self.answer(|out| stats::put_end(form, out)),
-            _ => return false,
+        if stats::needs_info(group) {
+            self.pending.echo().extend_from_slice(group);
+            self.send(Command::Info, &stats::SECTIONS, form, Tally::Nothing);
+        } else if let Some(fields) = stats::constant_group(group) {
+            self.answer(|out| stats::put_constants(form, fields, out));
+        } else {
+            return false;
         }
         true
     }

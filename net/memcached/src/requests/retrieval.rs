@@ -5,6 +5,7 @@ use super::words::{Words, time};
 use super::{BAD_FORMAT, BAD_TIME, State, Step};
 use crate::commands::{Command, Letter};
 use crate::pending::{Form, Text};
+use crate::statistics::Tally;
 use crate::{KEY_BYTES_MAX, Keyspace};
 
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +111,7 @@ impl Step<'_> {
         is_alone: bool,
     ) {
         self.pending.echo().extend_from_slice(key);
-        self.send_for_key(command, key, Form::Text(Text::Get { with_cas, is_alone }));
+        let tally = if command == Command::Get { Tally::Get } else { Tally::Touch };
+        self.send_for_key(command, key, Form::Text(Text::Get { with_cas, is_alone }), tally);
     }
 }

@@ -3,8 +3,9 @@
 use super::retrieval::Retrieval;
 use super::words::{Words, time};
 use super::{BAD_FORMAT, BAD_TIME, State, Step, Storage};
-use crate::commands::{Command, Letter};
+use crate::commands::Letter;
 use crate::pending::{Form, Text, Verb};
+use crate::statistics::Tally;
 use crate::{KEY_BYTES_MAX, LINE_BYTES_MAX, TEXT_VALUE_BYTES_MAX, VERSION, decimal, put_all};
 
 /// A refused request is answered with this line.
@@ -53,7 +54,7 @@ impl Step<'_> {
         bytes
     }
 
-    fn run_command(&mut self, name: &[u8], mut words: Words<'_>) -> Refusable {
+    fn run_command(&mut self, name: &[u8], words: Words<'_>) -> Refusable {
         match name {
             b"mg" => return self.meta(Verb::Get { known_cas: 0 }, words),
             b"ms" => return self.meta(Verb::Set { value_bytes: 0 }, words),
@@ -64,11 +65,8 @@ impl Step<'_> {
             b"version" => {
                 self.answer(|out| put_all(out, [b"VERSION ", VERSION.as_bytes(), b"\r\n"]));
             }
-            b"stats" => {
-                let is_known =
-                    self.stats(words.next().unwrap_or_default(), Form::Text(Text::Stats));
-                return is_known.then_some(()).ok_or("ERROR");
-            }
+            b"stats" => return self.text_stats(words),
+            b"lru_crawler" => return self.crawl(words),
             _ => {
                 // The client reads nothing, so an error would be paired with its next request.
                 // The only word after `delete` is its key, whatever it says.
@@ -77,6 +75,20 @@ impl Step<'_> {
                 let result = self.run_silenceable(name, words, is_silent);
                 return if is_silent { Ok(()) } else { result };
             }
+        }
+        Ok(())
+    }
+
+    fn text_stats(&mut self, mut words: Words<'_>) -> Refusable {
+        match words.next().unwrap_or_default() {
+            b"cachedump" => return self.cache_dump(words),
+            b"detail" => self.answer_line(match words.next() {
+                Some(b"on" | b"off") => "OK",
+                Some(b"dump") => "END",
+                _ => "CLIENT_ERROR usage: stats detail on|off|dump",
+            }),
+            group if self.stats(group, Form::Text(Text::Stats)) => {}
+            _ => return Err("ERROR"),
         }
         Ok(())
     }
@@ -108,12 +120,11 @@ impl Step<'_> {
                 let delta: u64 =
                     decimal(delta).ok_or("CLIENT_ERROR invalid numeric delta argument")?;
                 self.letters().add_number(Letter::Delta, delta);
-                self.letters().add_if(name == b"decr", Letter::Decrements);
-                self.send_for_key(Command::Count, key, form(Text::Count));
+                self.count(key, name == b"decr", form(Text::Count));
             }
             b"touch" => {
                 let (key, word) = (next_key(&mut words)?, words.next().ok_or(BAD_FORMAT)?);
-                self.touch(key, time(word).ok_or(BAD_TIME)?, form(Text::Touch));
+                self.touch(key, time(word).ok_or(BAD_TIME)?, form(Text::Touch), Tally::Touch);
             }
             b"flush_all" => {
                 let delay = words.next().filter(|word| !(is_silent && *word == b"noreply"));

@@ -118,7 +118,7 @@ fn the_translator_answers_some_requests_itself() {
         &Setup::open(),
         &[
             (packet(0x0b), "", packet(0x0b).value(b"1.6.45").response(0)),
-            (packet(0x10).key(b"items"), "", packet(0x10).response(0)),
+            (packet(0x10).key(b"conns"), "", packet(0x10).response(0)),
             (packet(0x10).key(b"nothing"), "", failure(0x10, 1, "Not found")),
         ],
     );
@@ -144,7 +144,7 @@ fn quitting_and_malformed_packets_close_the_connection() {
 fn an_unsolicited_error_is_a_packet() {
     let (mut connection, mut output) = (Setup::open().connect(), Vec::new());
     connection.send(&[0x80]);
-    connection.translator.translate_replies(b"-ERR no\r\n", &mut output);
+    connection.translate_replies(b"-ERR no\r\n", &mut output);
     assert_eq!((output[0], output[7], &output[24..]), (0x81, 0x84, &b"ERR no"[..]));
     assert!(connection.translator.is_finished());
 }

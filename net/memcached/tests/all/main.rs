@@ -6,4 +6,5 @@ mod binary;
 mod injection;
 mod limits;
 mod meta;
+mod operations;
 mod text;

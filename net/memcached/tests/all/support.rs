@@ -1,9 +1,10 @@
 //! Plays the client and the server around a translator. In all texts of the tests, `|` stands for CR LF.
 
-use ringlane_memcached::{Keyspace, Options, Translator};
+use ringlane_memcached::{Host, Keyspace, Options, Statistics, Translator};
 use ringlane_resp::{Limits, Parser, Step};
 
 pub const ITEM_BYTES_MAX: usize = 16;
+pub const NOW: u32 = 1_000_000_000;
 /// This follows the output of a connection that must close.
 pub const CLOSED: &str = "<closed>";
 
@@ -15,6 +16,7 @@ pub type Command = Vec<Vec<u8>>;
 #[derive(Clone)]
 pub struct Setup {
     pub needs_login: bool,
+    pub may_flush: bool,
     pub options: Options,
 }
 
@@ -32,14 +34,21 @@ impl Setup {
     }
 
     pub fn with_keyspace(keyspace: Keyspace) -> Self {
-        let options = Options { item_bytes_max: ITEM_BYTES_MAX, keyspace, connections_max: 9 };
-        Self { needs_login: false, options }
+        let options = Options {
+            item_bytes_max: ITEM_BYTES_MAX,
+            keyspace,
+            refusable_bytes_min: usize::MAX,
+            has_logins: true,
+            is_upgraded: true,
+        };
+        Self { needs_login: false, may_flush: true, options }
     }
 
     pub fn connect(&self) -> Connection {
         Connection {
             translator: Translator::new(self.needs_login),
-            options: self.options.clone(),
+            setup: self.clone(),
+            statistics: Statistics::new(1),
             parser: Parser::default(),
             unparsed: Vec::new(),
         }
@@ -104,7 +113,7 @@ impl Setup {
                     }
                 }
                 for piece in split.pieces(&resp) {
-                    connection.translator.translate_replies(piece, &mut output);
+                    connection.translate_replies(piece, &mut output);
                 }
             }
         }
@@ -137,7 +146,8 @@ impl Split {
 
 pub struct Connection {
     pub translator: Translator,
-    options: Options,
+    setup: Setup,
+    statistics: Statistics,
     parser: Parser,
     unparsed: Vec<u8>,
 }
@@ -145,7 +155,7 @@ pub struct Connection {
 impl Connection {
     /// Calls the translator once, and returns the commands that this has completed.
     pub fn send(&mut self, bytes: &[u8]) -> Vec<Command> {
-        self.translator.translate_requests(bytes, &self.options, &mut self.unparsed);
+        self.translator.translate_requests(bytes, &self.setup.options, &mut self.unparsed);
         let (limits, mut commands, mut start) = (Limits::authenticated(1 << 20), Vec::new(), 0);
         while start < self.unparsed.len() {
             let (input, mut args, mut blobs) = (&self.unparsed[start..], Vec::new(), Vec::new());
@@ -164,8 +174,19 @@ impl Connection {
     /// Returns the output for these replies.
     pub fn reply(&mut self, resp: &str) -> String {
         let mut output = Vec::new();
-        self.translator.translate_replies(&wire(resp), &mut output);
+        self.translate_replies(&wire(resp), &mut output);
         shown(&output)
+    }
+
+    pub fn translate_replies(&mut self, resp: &[u8], output: &mut Vec<u8>) {
+        let host = Host {
+            options: &self.setup.options,
+            statistics: &self.statistics,
+            lane: 0,
+            unix_seconds: NOW.into(),
+            may_flush: &|| self.setup.may_flush,
+        };
+        self.translator.translate_replies(resp, &host, output);
     }
 }
 

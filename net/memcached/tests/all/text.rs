@@ -52,7 +52,7 @@ fn writes_report_their_outcome() {
 fn the_translators_own_answers_keep_their_place() {
     Setup::open().check_rows(&[
         (
-            "version|delete k|verbosity 1|stats items|",
+            "version|delete k|verbosity 1|stats conns|",
             "DEL k => :1|",
             "VERSION 1.6.45|DELETED|OK|END|",
         ),
@@ -60,21 +60,6 @@ fn the_translators_own_answers_keep_their_place() {
         ("POST / HTTP/1.1|flush_all|", "", "<closed>"),
         ("Host: a|flush_all|", "", "<closed>"),
     ]);
-}
-
-#[test]
-fn stats_come_from_info_and_the_options() {
-    let mut connection = Setup::open().connect();
-    assert_eq!(connection.send(&wire("stats|stats settings|")).len(), 1);
-    let output = connection.reply("$56|db0:keys=3,expires=1|keyspace_hits:2|keyspace_misses:4|");
-    for part in [
-        "STAT pid 0|",
-        "|STAT curr_items 3|",
-        "|STAT cmd_get 6|",
-        "|END|STAT maxconns 9|STAT item_size_max 16|",
-    ] {
-        assert!(output.contains(part), "{output}");
-    }
 }
 
 #[test]
@@ -92,7 +77,6 @@ fn bad_requests_are_refused_and_their_values_skipped() {
         ("delete a b c d|", "", BAD_FORMAT),
         ("gat x k|", "", "CLIENT_ERROR invalid exptime argument|"),
         ("incr k -1|", "", "CLIENT_ERROR invalid numeric delta argument|"),
-        ("flush_all 9|", "", "SERVER_ERROR flush_all with a delay is not supported|"),
         ("set k 5 0 1|vxx", "MC.STORE k v Q => +S|", "CLIENT_ERROR bad data chunk|"),
         ("set k 0 0 1|vxx", "MC.STORE k v Q => -OOM|", "CLIENT_ERROR bad data chunk|"),
         ("set k 0 0 16|flush_all|quit.|", "MC.STORE k flush_all|quit. => +OK|", "STORED|"),

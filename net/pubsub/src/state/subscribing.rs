@@ -42,9 +42,13 @@ impl PubSub {
     }
 
     /// Makes a connection a subscriber, unless it is one.
-    pub fn attach<'a>(&mut self, of: &'a mut Option<Box<Subscriptions>>) -> &'a mut Subscriptions {
+    pub fn attach<'a>(
+        &mut self,
+        of: &'a mut Option<Box<Subscriptions>>,
+        is_of_lane_port: bool,
+    ) -> &'a mut Subscriptions {
         self.connections += usize::from(of.is_none());
-        of.get_or_insert_default()
+        of.get_or_insert_with(|| Box::new(Subscriptions::new(is_of_lane_port)))
     }
 
     /// Reverses `attach`. The subscriptions that it returns must be ended by `depart`.
@@ -121,7 +125,7 @@ impl PubSub {
     /// Lets the changes of a ticket take effect, and subtracts them from `budget`.
     pub(super) fn acknowledge(&mut self, ticket: u32, budget: &mut usize) -> Acknowledgement {
         let (acknowledgement, changes) = self.confirmations.acknowledge(ticket);
-        for Change { kind, name, is_added } in changes {
+        for Change { kind, name, is_added, .. } in changes {
             charge(budget, &name);
             if is_added {
                 self.subscribers.add(kind, &name, acknowledgement.connection);

@@ -177,11 +177,11 @@ impl LaneState {
                 }
             }
             Question::FindClient(client) => crate::tracking::commands::find_client(self, *client),
-            Question::Channels { kind, pattern, on_lane, cursor } => {
-                pubsub::list(&self.watchers.pubsub, *kind, pattern.as_ref(), *on_lane, *cursor)
+            Question::Channels { kind, pattern, audience, cursor } => {
+                pubsub::list(&self.watchers.pubsub, *kind, pattern.as_ref(), *audience, *cursor)
             }
-            Question::Listeners { kind, names } => {
-                pubsub::listeners(&self.watchers.pubsub, *kind, names)
+            Question::Listeners { kind, names, audience } => {
+                pubsub::listeners(&self.watchers.pubsub, *kind, names, *audience)
             }
             Question::SlotLength(slot) => Answer::Count(cluster::slot_length(self, *slot)),
             Question::SlotLengths { first, last } => slot_stats::slot_lengths(self, *first, *last),

@@ -1,12 +1,14 @@
 //! This module implements SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SYNC, which the disk thread carries out.
 
+use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, parse};
+use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::returns::ReplyPlace;
 use ringlane_persistence::Snapshot;
 
 use crate::clients::parked::Reason;
-use crate::execute::served::{Served, Step, done};
+use crate::execute::served::{Served, Step, done, session};
 use crate::lane::state::LaneState;
 
 /// The most clients that may wait for the reply to SYNC or receive it. Each takes a file of the size of the data.
@@ -18,17 +20,22 @@ const SAVING: CommandError = CommandError::Fixed("ERR Background save already in
 pub fn save(state: &mut LaneState, id: ConnectionId, spec: &'static CommandSpec) -> Served {
     let connection = state.clients.connections.get(id).expect("its command is running");
     let ticket = ReplyPlace { connection: id, sequence: connection.replies.next_place(), spec };
-    if !state
-        .shared
-        .disk
-        .status()
-        .ask_for_save(Some((state.lane, ticket)), state.store.now().steady)
-    {
-        return Err(SAVING);
-    }
+    ask_for_save(state, id, Some((state.lane, ticket)))?;
     state.clients.reserve(id, true);
-    state.shared.disk.wake_thread();
     Ok(Step::Done)
+}
+
+fn ask_for_save(
+    state: &mut LaneState,
+    id: ConnectionId,
+    waiter: Option<(LaneId, ReplyPlace)>,
+) -> Result<(), CommandError> {
+    let now = state.store.now().steady;
+    let is_accepted = match session(state, id).port_kind {
+        PortKind::Main => state.shared.disk.status().ask_for_save(waiter, now),
+        PortKind::Lane => state.shared.disk.status().ask_for_save_at(state.lane, waiter, now),
+    };
+    is_accepted.then(|| state.shared.disk.wake_thread()).ok_or(SAVING)
 }
 
 /// `BGSAVE [SCHEDULE | CANCEL]`. With or without SCHEDULE, the save waits for a rewrite in progress.
@@ -39,10 +46,7 @@ pub fn background_save(state: &mut LaneState, id: ConnectionId, args: Args<'_>) 
     if args.len() > 2 || args.get(1).is_some_and(|word| !parse::is(word, "schedule")) {
         return Err(CommandError::Syntax);
     }
-    if !state.shared.disk.status().ask_for_save(None, state.store.now().steady) {
-        return Err(SAVING);
-    }
-    state.shared.disk.wake_thread();
+    ask_for_save(state, id, None)?;
     done(state, id, |reply| reply.simple("Background saving started"))
 }
 
@@ -72,13 +76,19 @@ pub fn rewrite(state: &mut LaneState, id: ConnectionId) -> Served {
             "ERR There is no journal to rewrite: set appendonly yes, or use BGSAVE",
         ));
     }
+    let (port_kind, now) = (session(state, id).port_kind, state.store.now().steady);
     let mut status = state.shared.disk.status();
-    if status.rewrites.since.is_some() {
+    let since = status.rewrites.since;
+    let is_accepted = match port_kind {
+        PortKind::Main => since.is_none(),
+        PortKind::Lane => status.rewrite_askers.admit(state.lane, since, now),
+    };
+    if !is_accepted {
         return Err(CommandError::Fixed(
             "ERR Background append only file rewriting already in progress",
         ));
     }
-    status.rewrites.since = Some(state.store.now().steady);
+    status.rewrites.since.get_or_insert(now);
     drop(status);
     state.shared.disk.wake_thread();
     done(state, id, |reply| reply.simple("Background append only file rewriting started"))

@@ -9,7 +9,7 @@ use ringlane_memory::SHORT_BYTES;
 use ringlane_session::WATCHED_KEYS_MAX;
 
 use crate::execute::call::Target;
-use crate::execute::refusals::{CROSS_SLOT, CROSS_SLOT_ON_MAIN_PORT};
+use crate::execute::refusals::{CROSS_SLOT, CROSS_SLOT_IN_BATCH, CROSS_SLOT_ON_MAIN_PORT};
 use crate::execute::served::{Served, Step, ok};
 use crate::lane::state::LaneState;
 use crate::multi::queue::Transaction;
@@ -48,6 +48,7 @@ pub fn discard(state: &mut LaneState, id: ConnectionId) -> Served {
 pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
     let connection = state.clients.connections.get(id).expect("its command is running");
     let on_lane_port = connection.session.port_kind == PortKind::Lane;
+    let is_batch = !on_lane_port && connection.session.watched.is_empty();
     let Some(mut transaction) = connection.transaction.take() else {
         return Err(CommandError::Fixed("ERR EXEC without MULTI"));
     };
@@ -55,11 +56,14 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
         state.end_watching(id);
         return Err(CommandError::Fixed(ABORTED));
     }
-    if (on_lane_port || state.cluster.is_spread) && transaction.spans_slots() {
+    let is_split = is_batch && state.config.live.splits_transactions;
+    if (on_lane_port || state.cluster.is_spread) && transaction.spans_slots() && !is_split {
         state.end_watching(id);
         state.metrics.stats.cross_slots += 1;
         return Err(CommandError::Fixed(if on_lane_port {
             CROSS_SLOT
+        } else if is_batch {
+            CROSS_SLOT_IN_BATCH
         } else {
             CROSS_SLOT_ON_MAIN_PORT
         }));

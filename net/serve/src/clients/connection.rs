@@ -345,10 +345,7 @@ impl Connection {
 
     /// Whether a memcached client has sent requests that have yet to be translated to RESP.
     pub fn has_untranslated_requests(&self) -> bool {
-        self.session
-            .translator
-            .as_ref()
-            .is_some_and(|it| it.can_resume() || (it.waiting_bytes() > 0 && it.has_unanswered()))
+        self.session.translator.as_ref().is_some_and(|it| it.has_untranslated())
     }
 
     #[inline]

@@ -43,6 +43,9 @@ pub enum Reason {
     /// Its next command is a write, and the disk thread is behind. `disk/adapter.rs` unparks it. Writes are refused
     /// once the backlog has been full for `BACKLOG_WAIT_MS_MAX`.
     Journal,
+    /// Its next command is a write of a memcached client, and the server is loading. Such a client may never see `LOADING`.
+    /// `disk/adapter.rs` unparks it when the data is loaded.
+    Loading,
     /// Its next command is a write, and the cold file or compression is behind. `cold/adapter.rs` unparks it, at the
     /// latest `WRITE_DELAY_MS_MAX` after the first such write.
     ColdFile,
@@ -84,6 +87,7 @@ pub struct Reasons(u16);
 impl Reasons {
     const STOP_COMMANDS: Self = Self::of(&[
         Reason::Journal,
+        Reason::Loading,
         Reason::ColdFile,
         Reason::Lag,
         Reason::Messages,
@@ -95,6 +99,7 @@ impl Reasons {
     ]);
     const SUSPEND_TIMEOUT: Self = Self::of(&[
         Reason::Journal,
+        Reason::Loading,
         Reason::ColdFile,
         Reason::Lag,
         Reason::Messages,
@@ -163,6 +168,7 @@ const fn bit(reason: Reason) -> u16 {
 #[derive(Clone, Copy)]
 pub enum Wait {
     Journal,
+    Loading,
     ColdFile,
     Lag,
     Messages(RoomWait),
@@ -177,6 +183,7 @@ impl Wait {
     fn reason(self) -> Reason {
         match self {
             Self::Journal => Reason::Journal,
+            Self::Loading => Reason::Loading,
             Self::ColdFile => Reason::ColdFile,
             Self::Lag => Reason::Lag,
             Self::Messages(_) => Reason::Messages,

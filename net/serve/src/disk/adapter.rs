@@ -117,6 +117,7 @@ pub fn counted_changes(cluster: &LaneCluster, stats: &LaneStats) -> u64 {
 pub fn tick(state: &mut LaneState) {
     state.storage.disk.waits.outputs.retain(|(id, _)| state.clients.connections.get(*id).is_some());
     state.clients.parked.forget_closed(Reason::Journal, &mut state.clients.connections);
+    state.clients.parked.forget_closed(Reason::Loading, &mut state.clients.connections);
     let flushes = table::find(b"flushall").map_or(0, |spec| state.metrics.stats.successes(spec));
     let was_flushed = std::mem::replace(&mut state.storage.disk.changes.flushes, flushes) < flushes;
     if state.storage.disk.orders.counts_changes {
@@ -277,6 +278,9 @@ pub fn end_turn(state: &mut LaneState) {
     state.storage.disk.read_backlog(&state.shared.disk, state.store.now().steady);
     if !state.storage.disk.is_congested() {
         state.unpark_all(Reason::Journal);
+    }
+    if !state.storage.disk.answers_loading {
+        state.unpark_all(Reason::Loading);
     }
     answer_commands(state);
     send_downloads(state);

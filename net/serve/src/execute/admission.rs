@@ -74,6 +74,9 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
     checks! {
         // `Reason::Journal`
         state.storage.disk.is_congested() => disk_checks::park_write(parked, connection, call.spec, Wait::Journal);
+        // `Reason::Loading`
+        state.storage.disk.answers_loading() && connection.session.translator.is_some()
+            => disk_checks::park_write(parked, connection, call.spec, Wait::Loading);
         // `Reason::Lag`
         state.cluster.lag.do_writes_wait() => park_for_lag(parked, connection, call, state.cluster.lag.shards());
         // `Reason::ColdFile`
@@ -207,9 +210,10 @@ fn check_memory(
     in_transaction: bool,
 ) -> Result<(), CommandError> {
     let checks_itself = call.spec.flags.contains(Flags::CHECKS_MEMORY) && !in_transaction;
-    if !checks_itself && state.lacks_memory(call.target, in_transaction)
-        || LaneChecks::of(state).has_full_replica
-            && state.lacks_replica_memory(call.spec, call.args)
+    if !checks_itself
+        && (state.lacks_memory(call.target, in_transaction)
+            || LaneChecks::of(state).has_full_replica
+                && state.lacks_replica_memory(call.spec, call.args))
     {
         state.store.note_refused();
         return Err(CommandError::OutOfMemory);

@@ -416,7 +416,7 @@ impl LaneState {
             Merge::SpreadSum | Merge::Pick if lane_alone => {
                 self.execute_here(call, options);
             }
-            Merge::Cursor if lane_alone && !scan::is_long(args) => {
+            Merge::Cursor if lane_alone && !self.cluster.is_spread && !scan::is_long(args) => {
                 self.execute_here(call, options);
             }
             // A change of whole databases must not run between the parts of a command that holds slots.

@@ -100,7 +100,7 @@ impl LaneState {
                 self.exchange.mailer.recycle_buffer(replies);
             }
             Kind::Shared(read) => answer_shared_read(self, read),
-            Kind::Scan(scan) => scan.write(gather.version, &mut out),
+            Kind::Scan(scan) => self.end_scan(*scan, gather.version, &mut out),
             Kind::Answers { answers, finish, args, searches_connections } => {
                 if searches_connections {
                     self.shared.census.end_search();

@@ -24,7 +24,7 @@ pub mod lookahead;
 pub mod obstacles;
 pub mod openings;
 pub mod oversized;
-mod overtaking;
+pub mod overtaking;
 pub mod pause;
 pub mod plain;
 pub mod plan;

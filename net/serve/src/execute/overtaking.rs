@@ -118,7 +118,7 @@ pub(super) fn may_be_overtaken(
 
 /// Whether the command's keys are in more than one slot.
 #[inline]
-pub(super) fn has_several_slots(spec: &CommandSpec, args: Args<'_>) -> bool {
+pub fn has_several_slots(spec: &CommandSpec, args: Args<'_>) -> bool {
     if matches!(spec.keys, Keys::First) {
         return false;
     }

@@ -17,6 +17,7 @@ use crate::clients::connection::Connection;
 use crate::execute::call::{Call, Target};
 use crate::execute::web_guard::is_web_request;
 use crate::lane::state::LaneState;
+use crate::multi::split::is_divisible;
 use crate::nodes::reads::outage::Stage;
 use crate::nodes::state::Nodes;
 use crate::shared::redirect;
@@ -32,6 +33,11 @@ pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same s
 /// The variant of `CROSS_SLOT` for the main port of a cluster, whose clients may not know about slots.
 pub const CROSS_SLOT_ON_MAIN_PORT: &str = "CROSSSLOT Keys in request don't hash to the same slot: in a cluster the keys need a common \
      hash tag, as in {user:1}:cart {user:1}:name. Or lift this limit with `ringlane cluster layout single`";
+
+/// The variant for a transaction that `split-transactions` would allow.
+pub const CROSS_SLOT_IN_BATCH: &str = "CROSSSLOT Keys in request don't hash to the same slot: in a cluster the keys need a common \
+     hash tag, as in {user:1}:cart {user:1}:name. Set `split-transactions yes` if the transaction need only be atomic within \
+     each slot. Or lift this limit with `ringlane cluster layout single`";
 
 /// Answers a command whose arguments were discarded as they arrived, because there was no memory for them.
 #[cold]
@@ -137,6 +143,8 @@ impl LaneState {
         let connection = self.clients.connections.running(id);
         let at_lane_port = connection.session.port_kind == PortKind::Lane;
         let in_transaction = connection.transaction.is_some();
+        let is_batch =
+            in_transaction && connection.session.watched.is_empty() && is_divisible(spec);
         if self.cluster.is_spread {
             if awaits_upgrade(self.cluster.nodes.as_deref(), spec) {
                 return Some(NOT_UPGRADED);
@@ -153,6 +161,14 @@ impl LaneState {
             {
                 return Some(CommandError::Fixed(WHOLE_IN_TRANSACTION));
             }
+            if at_lane_port && spec.is_on_databases() && connection.caller.is_none() {
+                let now = self.store.now().steady;
+                return self
+                    .cluster
+                    .shard_moves
+                    .admit(&mut connection.session, spec, args, now)
+                    .err();
+            }
         }
         self.note_written(id, spec, spec.keys_of(args).map(|index| Slot::of(&args[index])));
         let first = slots.next()?;
@@ -160,12 +176,15 @@ impl LaneState {
             let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum)
                 || spec.overwrites_pairs()
                 || spec.flags.contains(Flags::INVALIDATES);
-            if in_parts && !at_lane_port && !in_transaction {
+            let is_split = is_batch && self.config.live.splits_transactions;
+            if in_parts && !at_lane_port && (!in_transaction || is_split) {
                 return None;
             }
             self.metrics.stats.cross_slots += 1;
             return Some(CommandError::Fixed(if at_lane_port {
                 CROSS_SLOT
+            } else if is_batch {
+                CROSS_SLOT_IN_BATCH
             } else {
                 CROSS_SLOT_ON_MAIN_PORT
             }));
@@ -195,7 +214,7 @@ impl LaneState {
     /// has no owner at the moment. It is also None while the node answers stale reads, which it does at any port.
     pub fn moved(&mut self, id: ConnectionId, slot: Slot) -> Option<CommandError> {
         let owner = self.cluster.owners.lane_of(slot);
-        let session = &self.clients.connections.get(id)?.session;
+        let session = &mut self.clients.connections.get(id)?.session;
         let is_stale = session.at_replica == Some(FloorAge::STALE)
             || self.cluster.replica_reads.outage().stage() == Stage::Down;
         if owner == LaneId::NOBODY || is_stale {
@@ -206,6 +225,7 @@ impl LaneState {
             None => redirect::standalone(&self.shared, owner, session),
         };
         self.metrics.stats.moved += 1;
+        session.knows_map_after = 0;
         Some(CommandError::Text(format!("MOVED {} {address}", slot.number())))
     }
 }

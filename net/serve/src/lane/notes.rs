@@ -45,8 +45,8 @@ impl LaneState {
                 Note::Delivered { cost } => self.watchers.pubsub.flow().acknowledged(from, cost),
                 Note::Burst(burst) => self.watchers.pubsub.on_burst(burst),
                 Note::Signal(signal) => on_signal(self, from, signal),
-                Note::Show(line) => {
-                    self.write_monitor_line(&line);
+                Note::Show(line, owner) => {
+                    self.write_monitor_line(&line, owner);
                     self.watchers.pubsub.queues_mut().remove(Source::Monitor, line.len());
                 }
                 Note::Prefixes(changes) => {

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use ringlane_base::{LaneId, Now, Owners, SLOT_COUNT, Shard, Slot};
 use ringlane_cluster_copies::stream::Stream;
@@ -55,9 +55,11 @@ use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::slot_access::LaneSlotAccess;
+use crate::multi::split::SplitTransactions;
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::replication::log_bytes_max;
 use crate::nodes::role::Role;
+use crate::nodes::shard_moves::ShardMoves;
 use crate::nodes::state::Nodes;
 use crate::nodes::state::args_max;
 use crate::offload::disk_jobs::DiskJobs;
@@ -93,20 +95,6 @@ fn write_script_log(level: u8, words: &[u8]) {
         0 => tracing::debug!("script: {words}"),
         1 | 2 => tracing::info!("script: {words}"),
         _ => tracing::warn!("script: {words}"),
-    }
-}
-
-/// Logs the first error that the layout `single` would have avoided. The text of such errors ends with that layout's
-/// name.
-#[cold]
-fn suggest_single_layout(error: &str) {
-    static LOGGED: Once = Once::new();
-    if error.ends_with("`ringlane cluster layout single`") {
-        LOGGED.call_once(|| {
-            tracing::info!(
-                "The layout spread has refused a command: {error}. This is logged only once."
-            );
-        });
     }
 }
 
@@ -208,6 +196,7 @@ pub(crate) struct LaneTasks {
     pub(super) slot_access: Rc<LaneSlotAccess>,
     pub coordinators: Coordinators,
     pub bulk_commands: BulkCommands,
+    pub split_transactions: SplitTransactions,
     /// Commands that are offloaded because they would block the lane for too long.
     pub offloads: Offloads,
     pub script_queue: ScriptQueue,
@@ -247,6 +236,7 @@ pub(crate) struct LaneCluster {
     pub lag: LaneLag,
     /// See `nodes/doubt.rs`.
     pub is_in_doubt: bool,
+    pub shard_moves: ShardMoves,
     pub stream: Stream,
     pub replica_reads: ReplicaReads,
     pub regions: LaneRegions,
@@ -417,6 +407,7 @@ impl LaneState {
             tasks: LaneTasks {
                 coordinators: Coordinators::default(),
                 bulk_commands: BulkCommands::default(),
+                split_transactions: SplitTransactions::default(),
                 script_queue: ScriptQueue::default(),
                 offloads: Offloads::new(None),
                 disk_jobs: DiskJobs::new(None),
@@ -451,6 +442,7 @@ impl LaneState {
                 nodes,
                 lag: LaneLag::default(),
                 is_in_doubt: false,
+                shard_moves: ShardMoves::default(),
                 replica_reads: ReplicaReads::new(lane, &shared),
                 document_waits: DocumentWaits::default(),
                 regions: LaneRegions::new(lane, &shared),
@@ -642,9 +634,6 @@ impl LaneState {
     pub fn refuse(&mut self, id: ConnectionId, error: &CommandError) {
         let text = error.to_string();
         self.metrics.stats.note_error(text.as_bytes());
-        if self.cluster.is_spread && matches!(error, CommandError::Fixed(_)) {
-            suggest_single_layout(&text);
-        }
         self.clients.reply(id, |reply| reply.error_line(error));
     }
 

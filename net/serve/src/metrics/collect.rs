@@ -148,6 +148,8 @@ pub fn reset(state: &mut LaneState) {
     state.shared.lines[state.lane.index()].inbox.reset();
     if state.lane == LaneId(0) {
         state.shared.denials.reset_counts();
+        state.shared.layout_refusals.reset();
+        state.shared.memcached_counts.reset();
         state.shared.http.reset();
         state.shared.slot_costs.reset();
         if let Some(file) = state.shared.lines[0].cold_file.get() {
@@ -163,6 +165,11 @@ impl LaneState {
         let (now, is_full) = (self.store.now().steady.0, self.store.is_full());
         let operations = operations(self);
         let stats = &mut self.metrics.stats;
+        if let Some((count, error)) =
+            stats.layout_refusals.take().filter(|_| self.cluster.is_spread)
+        {
+            self.shared.layout_refusals.add(count, &error, self.store.now().steady);
+        }
         stats.full_ms.sample(now, is_full);
         stats.slot_sampler.tick(now);
         let totals = Totals {

@@ -10,6 +10,11 @@ use ringlane_metrics::report::{Activity, SliceCounts};
 use ringlane_metrics::slot_costs::SlotSampler;
 use ringlane_metrics::slowlog::SlowLog;
 
+use crate::shared::layout_refusals::is_layout_refusal;
+
+/// Only so much of an error is looked at, because a script's may have any length.
+const ERROR_BYTES_MAX: usize = 1024;
+
 /// Microseconds of CPU time that no turn should pass. Turns that do are counted.
 pub const TURN_US_MAX: u64 = 500;
 
@@ -147,6 +152,8 @@ pub struct LaneStats {
     pub(super) slot_sampler: SlotSampler,
     /// Background work that has had slices, by name.
     pub(super) activities: BTreeMap<&'static str, SliceCounts>,
+    /// The number of errors since the last tick that the layout `single` would have avoided, and the first of them.
+    pub(super) layout_refusals: Option<(u64, Vec<u8>)>,
 }
 
 impl std::ops::Deref for LaneStats {
@@ -176,6 +183,7 @@ impl LaneStats {
             rates: Rates::default(),
             slot_sampler: SlotSampler::default(),
             activities: BTreeMap::new(),
+            layout_refusals: None,
         }
     }
 
@@ -267,6 +275,10 @@ impl LaneStats {
     pub fn note_error(&mut self, reply: &[u8]) {
         self.errors += 1;
         self.error_codes.note(reply);
+        let start = &reply[..reply.len().min(ERROR_BYTES_MAX)];
+        if is_layout_refusal(start) {
+            self.layout_refusals.get_or_insert_with(|| (0, start.to_vec())).0 += 1;
+        }
     }
 }
 

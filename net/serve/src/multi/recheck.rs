@@ -69,5 +69,6 @@ pub fn recheck(
     }
     transaction.serves |= denials > 0;
     transaction.slot = transaction.slot.filter(|_| has_keys);
+    transaction.several_slots &= has_keys;
     Ok(())
 }

@@ -4,10 +4,13 @@
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec, Merge};
+use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_message::exec_options::ExecOptions;
 use ringlane_message::gather::{Gather, Kind, Recipient};
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::scan::Scan;
+use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 use ringlane_store::cursor_at;
 
 use crate::lane::state::{LaneExchange, LaneState};
@@ -25,8 +28,18 @@ impl LaneState {
         let mut scan = Scan::new(spec, options, args, self.lane);
         if !alone {
             scan.aim(&self.cluster.owners);
+        } else if self.cluster.is_spread && matches!(to, Recipient::Place { .. }) {
+            scan.moves = Some(self.cluster.shard_moves.count());
         }
         self.run_scan(to, scan);
+    }
+
+    /// Writes the reply of a finished scan.
+    pub fn end_scan(&mut self, scan: Scan, version: Version, out: &mut ReplyBuffer) {
+        match scan.moves.map(|it| self.cluster.shard_moves.end_call(it, scan.next_cursor())) {
+            Some(Err(error)) => RespReply::new(out, version).error_line(&error),
+            Some(Ok(())) | None => scan.write(version, out),
+        }
     }
 
     /// Begins a KEYS command over all nodes.

@@ -27,6 +27,7 @@ use crate::clients::connection::Connections;
 use crate::clients::parked::Reason;
 use crate::execute::call::{Call, Target};
 use crate::execute::cold::lacks_values;
+use crate::execute::overtaking::has_several_slots;
 use crate::execute::refusals::CROSS_SLOT_ON_MAIN_PORT;
 use crate::lane::state::LaneState;
 use crate::memory::connections::SMALL_BYTES;
@@ -34,6 +35,7 @@ use crate::multi::coordinator::coordinators::{Coordinator, Heavy};
 use crate::multi::offered::{self, Allowance};
 use crate::multi::one_slot::{check_classes, exceeds_reply_limit};
 use crate::multi::queue::{Lanes, Transaction};
+use crate::multi::split;
 use crate::nodes::wire;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
@@ -102,9 +104,10 @@ impl LaneState {
             if (port_kind == PortKind::Lane || self.cluster.is_spread)
                 && let Some(index) = spec.keys_of(args).next()
             {
-                // All keys of one command are in the same slot, or it would have been refused.
+                // Any other command with keys in several slots has been refused.
                 let slot = Slot::of(&args[index]);
-                transaction.several_slots |= *transaction.slot.get_or_insert(slot) != slot;
+                transaction.several_slots |= *transaction.slot.get_or_insert(slot) != slot
+                    || (split::is_divisible(spec) && has_several_slots(spec, args));
             }
             if transaction.bytes() > connection.counted.total() + SMALL_BYTES {
                 self.clients.client_memory.count(connection);
@@ -143,6 +146,9 @@ impl LaneState {
 
     /// Runs the connection's queued commands.
     pub fn run_transaction(&mut self, id: ConnectionId, transaction: Transaction) {
+        if self.cluster.is_spread && transaction.spans_slots() {
+            return split::begin(self, id, transaction);
+        }
         if self.cluster.is_spread {
             return self.run_at_slot_owner(id, transaction);
         }
@@ -284,7 +290,7 @@ impl LaneState {
     }
 
     /// Shows the commands from `next` on to monitors (MONITOR), just before they run.
-    fn show_transaction(&mut self, id: ConnectionId, commands: &Parcel, next: usize) {
+    pub(super) fn show_transaction(&mut self, id: ConnectionId, commands: &Parcel, next: usize) {
         if !self.watchers.monitors.any() {
             return;
         }
@@ -581,6 +587,9 @@ impl LaneState {
         if let Some(index) = coordinator.bulk {
             return self.tasks.bulk_commands.on_outcome(index, Ok(remote_transaction.commands));
         }
+        if let Some(part) = coordinator.split {
+            return split::on_outcome(self, part, Ok(remote_transaction.commands));
+        }
         coordinator.commands = remote_transaction.commands;
         coordinator.touched = remote_transaction.touched;
         coordinator.replies = std::mem::take(&mut coordinator.commands.replies);
@@ -600,6 +609,9 @@ impl LaneState {
         let coordinator = self.tasks.coordinators.under_way.remove(remote_transaction.coordinator);
         if let Some(index) = coordinator.bulk {
             return self.tasks.bulk_commands.on_outcome(index, Err(error));
+        }
+        if let Some(part) = coordinator.split {
+            return split::on_outcome(self, part, Err(error));
         }
         let (connection, sequence) = (coordinator.connection, coordinator.sequence);
         offered::end_offer(self, connection, sequence);

@@ -457,6 +457,7 @@ impl InFlight {
                     channel,
                     payload,
                     source: Source::Clients,
+                    owner: None,
                 }));
             }
             PeerMessage::Abandoned(id) => return Some(Received::RequestAbandoned(id)),

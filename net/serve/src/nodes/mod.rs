@@ -88,6 +88,7 @@ pub mod role;
 mod routing;
 mod scripts;
 pub mod sent;
+pub mod shard_moves;
 pub mod state;
 mod table;
 mod transport;

@@ -87,7 +87,7 @@ impl PeerNote {
             | Note::Deliver(_)
             | Note::Burst(_)
             | Note::Delivered { .. }
-            | Note::Show(_)
+            | Note::Show(..)
             | Note::Remember { .. }
             | Note::Redirect { .. }
             | Note::RedirectBroken { .. }

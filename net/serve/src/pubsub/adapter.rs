@@ -1,10 +1,13 @@
 //! Connects `PubSub` and `Monitors` to the lane. It feeds them input from the store, scripts and other lanes, and
 //! writes their output to connections.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, Slot};
 use ringlane_command::{Args, CommandSpec};
 use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::mailer::Mailer;
@@ -25,6 +28,7 @@ use crate::pubsub::subscribing;
 
 /// Writes pushes to the lane's connections.
 pub struct ConnectionSink<'a> {
+    lane: LaneId,
     connections: &'a mut Connections,
     dirty: &'a mut Vec<ConnectionId>,
     /// The hard output limit of subscribers, or 0 for none.
@@ -37,6 +41,13 @@ impl Sink for ConnectionSink<'_> {
     #[inline]
     fn write(&mut self, to: ConnectionId, messages: &mut Encoded<'_>) {
         let Some(connection) = self.connections.get(to) else { return };
+        if messages
+            .first()
+            .owner
+            .is_some_and(|owner| is_for_other_port(connection, owner, self.lane))
+        {
+            return;
+        }
         // The subscriptions of a connection that was reset may still be registered.
         let Some(subscriptions) = &mut connection.listening else { return };
         if connection.phase == Phase::Open {
@@ -58,8 +69,19 @@ impl Sink for ConnectionSink<'_> {
     }
 }
 
+/// Whether an event of the lane `owner` is kept from a connection of this lane. A cluster client listens at every lane port,
+/// so each reports only its own.
+fn is_for_other_port(connection: &Connection, owner: LaneId, here: LaneId) -> bool {
+    owner != here && connection.session.port_kind == PortKind::Lane
+}
+
 fn exceeds(connection: &Connection, hard_bytes: u64) -> bool {
     hard_bytes > 0 && (connection.output_len() + connection.held_messages_len()) as u64 > hard_bytes
+}
+
+/// Returns the owner of a key if it is one of this node's lanes, and otherwise the lane that has seen the event.
+fn local_or(owner: LaneId, lanes: usize, here: LaneId) -> LaneId {
+    if owner.index() < lanes { owner } else { here }
 }
 
 /// Whether this lane orders a message itself, and no earlier message or write can still be on its way. The publisher is
@@ -79,6 +101,7 @@ impl LaneState {
         step: impl FnOnce(&mut PubSub, &mut Mailer, &mut ConnectionSink<'_>) -> T,
     ) -> T {
         let mut sink = ConnectionSink {
+            lane: self.lane,
             connections: &mut self.clients.connections,
             dirty: &mut self.clients.dirty,
             hard_bytes: self.config.live.output_limits.pubsub.hard_bytes,
@@ -132,7 +155,12 @@ impl LaneState {
     fn publish_waiting_notices(&mut self) {
         let (notices, classes) =
             (self.store.take_notices(), self.config.live.notify_keyspace_events);
-        self.with_pubsub(|pubsub, mailer, sink| pubsub.notify(notices, classes, mailer, sink));
+        let (here, lanes, owners) =
+            (self.lane, self.shared.lanes(), Arc::clone(&self.cluster.owners));
+        let owner_of = |key: &[u8]| local_or(owners.lane_of(Slot::of(key)), lanes, here);
+        self.with_pubsub(|pubsub, mailer, sink| {
+            pubsub.notify(notices, classes, owner_of, mailer, sink)
+        });
         for published in self.tasks.scripts.take_published() {
             self.publish_for_script(published);
         }
@@ -140,7 +168,13 @@ impl LaneState {
 
     pub fn publish_for_script(&mut self, Published { channel, payload, sharded }: Published) {
         let kind = if sharded { Kind::Shard } else { Kind::Channel };
-        self.publish_unanswered(Message { kind, channel, payload, source: Source::Scripts });
+        self.publish_unanswered(Message {
+            kind,
+            channel,
+            payload,
+            source: Source::Scripts,
+            owner: None,
+        });
     }
 
     /// Publishes a message for whose number of receivers nobody waits.
@@ -209,7 +243,7 @@ impl LaneState {
                 self.watchers.monitors.take_called(self.watchers.pubsub.queues_mut());
             self.metrics.stats.monitor_lines_dropped += dropped;
             for line in &lines {
-                self.broadcast_monitor_line(line);
+                self.broadcast_monitor_line(line, self.lane);
             }
         }
     }
@@ -219,24 +253,27 @@ impl LaneState {
     pub fn show_command(&mut self, id: ConnectionId, spec: &CommandSpec, args: Args<'_>) {
         let connection = self.clients.connections.get(id);
         if let Some(line) = connection.and_then(|it| monitor::line_of(&it.session, spec, args)) {
-            self.broadcast_monitor_line(&line);
+            let key = spec.keys_of(args).next().and_then(|index| args.get(index));
+            let owner = key.map_or(self.lane, |key| self.cluster.owners.lane_of(Slot::of(key)));
+            self.broadcast_monitor_line(&line, local_or(owner, self.shared.lanes(), self.lane));
         }
     }
 
     #[cold]
-    fn broadcast_monitor_line(&mut self, line: &Bytes) {
+    fn broadcast_monitor_line(&mut self, line: &Bytes, owner: LaneId) {
         self.metrics.stats.monitor_lines_dropped += self.watchers.monitors.forward(
             line,
+            owner,
             self.watchers.pubsub.queues_mut(),
             &mut self.exchange.mailer,
         );
         if self.watchers.monitors.includes_this_lane() {
-            self.write_monitor_line(line);
+            self.write_monitor_line(line, owner);
         }
     }
 
     /// Writes a line to this lane's monitors. It counts as a reply, so `CLIENT REPLY` suppresses it.
-    pub fn write_monitor_line(&mut self, line: &Bytes) {
+    pub fn write_monitor_line(&mut self, line: &Bytes, owner: LaneId) {
         let mut text = ReplyBuffer::default();
         text.bytes.extend_from_slice(line);
         let hard_bytes = self.config.live.output_limits.pubsub.hard_bytes;
@@ -244,7 +281,10 @@ impl LaneState {
             let Some(connection) = self.clients.connections.get(id) else { continue };
             let is_muted =
                 connection.replies.muted || connection.session.reply_mode == ReplyMode::Off;
-            if connection.phase != Phase::Open || is_muted {
+            if connection.phase != Phase::Open
+                || is_muted
+                || is_for_other_port(connection, owner, self.lane)
+            {
                 continue;
             }
             connection.push(&text);

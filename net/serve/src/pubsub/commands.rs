@@ -1,19 +1,18 @@
 //! This module holds the handlers of the subscription commands, PUBLISH, PUBSUB and MONITOR.
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, glob};
+use ringlane_base::glob;
 use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::{Answer, Answers, Finish, Question};
-use ringlane_message::notes::{Kind, Message, Note, Source};
+use ringlane_message::notes::{Audience, Kind, Message, Note, Source};
 use ringlane_message::parcel::ReturnTo;
 use ringlane_pubsub::{PubSub, Request};
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
 
-use crate::clients::connection::Connections;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::lane::state::LaneState;
 use crate::memory::client_memory::reserve_for_client;
@@ -123,12 +122,26 @@ pub fn message_of(kind: Kind, args: Args<'_>) -> Result<Message, CommandError> {
         Some(blob) => blob.clone(),
         None => Bytes::copy_from_slice(&args[2]),
     };
-    Ok(Message { kind, channel: Bytes::copy_from_slice(channel), payload, source: Source::Clients })
+    Ok(Message {
+        kind,
+        channel: Bytes::copy_from_slice(channel),
+        payload,
+        source: Source::Clients,
+        owner: None,
+    })
 }
 
-/// A client of a lane port sees only that lane's subscribers, because cluster clients add up the replies of all nodes.
-fn is_on_lane_port(connections: &mut Connections, id: ConnectionId) -> bool {
-    connections.get(id).is_some_and(|it| it.session.port_kind == PortKind::Lane)
+/// Returns the subscribers that a client's PUBSUB counts. Cluster clients add up the replies of all ports in the slot map.
+/// That has the lane ports and, in a cluster, also the main ports, as replicas.
+fn audience_of(state: &mut LaneState, id: ConnectionId) -> Audience {
+    let port_kind =
+        state.clients.connections.get(id).map_or(PortKind::Main, |it| it.session.port_kind);
+    match (port_kind, state.cluster.nodes.is_some()) {
+        (PortKind::Main, false) => Audience::All,
+        (PortKind::Main, true) => Audience::MainPort,
+        (PortKind::Lane, false) => Audience::Lane(state.lane),
+        (PortKind::Lane, true) => Audience::LanePort(state.lane),
+    }
 }
 
 /// What the lanes are asked for a script's PUBSUB, and what makes the reply.
@@ -137,10 +150,14 @@ pub fn question_of_script(words: &[&[u8]]) -> Result<(Question, Finish<LaneState
     let kind = if name.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };
     match name.strip_prefix(b"shard").unwrap_or(&name) {
         b"channels" => {
-            Ok((question_of_channels(kind, Args::new(words, &[]), None)?, finish_channels))
+            Ok((question_of_channels(kind, Args::new(words, &[]), Audience::All)?, finish_channels))
         }
         b"numsub" => Ok((
-            Question::Listeners { kind, names: words[2..].iter().map(|it| it.to_vec()).collect() },
+            Question::Listeners {
+                kind,
+                names: words[2..].iter().map(|it| it.to_vec()).collect(),
+                audience: Audience::All,
+            },
             finish_counts,
         )),
         b"numpat" => Ok((Question::Refresh, |state, _, reply| {
@@ -153,7 +170,7 @@ pub fn question_of_script(words: &[&[u8]]) -> Result<(Question, Finish<LaneState
 fn question_of_channels(
     kind: Kind,
     args: Args<'_>,
-    on_lane: Option<LaneId>,
+    audience: Audience,
 ) -> Result<Question, CommandError> {
     if args.len() > 3 {
         let name = ringlane_session::reply::quoted(&args[1]);
@@ -165,13 +182,12 @@ fn question_of_channels(
     if let Some(pattern) = &pattern {
         check_name(Kind::Pattern, pattern)?;
     }
-    Ok(Question::Channels { kind, pattern, on_lane, cursor: 0 })
+    Ok(Question::Channels { kind, pattern, audience, cursor: 0 })
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
 fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
-    let on_lane = is_on_lane_port(&mut state.clients.connections, id).then_some(state.lane);
-    Ok(Step::Ask(question_of_channels(kind, args, on_lane)?, finish_channels))
+    Ok(Step::Ask(question_of_channels(kind, args, audience_of(state, id))?, finish_channels))
 }
 
 /// Lists one slice of the names whose home is this lane.
@@ -179,19 +195,18 @@ pub fn list(
     pubsub: &PubSub,
     kind: Kind,
     pattern: Option<&Vec<u8>>,
-    on_lane: Option<LaneId>,
+    audience: Audience,
     cursor: u64,
 ) -> Answer {
     let (mut out, mut ends) = (ReplyBuffer::default(), Vec::new());
-    let cursor = pubsub.registry().scan(kind, cursor, NAMES_PER_SLICE, |name, counts| {
-        if on_lane.is_none_or(|wanted| counts.lanes().any(|lane| lane == wanted))
-            && pattern.is_none_or(|pattern| glob::matches(pattern, name))
-        {
+    let cursor = pubsub.registry().scan(kind, audience, cursor, NAMES_PER_SLICE, |name| {
+        if pattern.is_none_or(|pattern| glob::matches(pattern, name)) {
             RespReply::new(&mut out, Version::Resp2).bulk(name);
             ends.push(out.len());
         }
     });
-    let rest = || Box::new(Question::Channels { kind, pattern: pattern.cloned(), on_lane, cursor });
+    let rest =
+        || Box::new(Question::Channels { kind, pattern: pattern.cloned(), audience, cursor });
     Answer::Names { names: (out.to_bytes().into(), ends), rest: (cursor != 0).then(rest) }
 }
 
@@ -220,28 +235,29 @@ fn finish_channels(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespRepl
 
 /// `PUBSUB NUMPAT`.
 fn patterns(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let count = if is_on_lane_port(&mut state.clients.connections, id) {
-        state.watchers.pubsub.subscribers().patterns()
-    } else {
-        state.watchers.pubsub.registry().patterns()
+    let (audience, pubsub) = (audience_of(state, id), &state.watchers.pubsub);
+    let count = match audience {
+        Audience::All => pubsub.registry().patterns(),
+        Audience::Lane(_) => pubsub.subscribers().patterns(),
+        Audience::LanePort(lane) => pubsub.registry().lane_port_patterns(lane),
+        Audience::MainPort => pubsub.registry().main_port_patterns(),
     };
     done(state, id, |reply| reply.integer(count as i64))
 }
 
 /// `PUBSUB NUMSUB [channel …]`, `PUBSUB SHARDNUMSUB [shardchannel …]`.
+#[allow(clippy::unnecessary_wraps, reason = "all handlers have this signature")]
 fn counts(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
-    if is_on_lane_port(&mut state.clients.connections, id) {
-        let subscribers = state.watchers.pubsub.subscribers();
-        let counts = args.from(2).iter().map(|name| subscribers.count(kind, name) as u64).collect();
-        return done(state, id, |reply| write_counts(args.from(2), counts, reply));
-    }
     let names = args.from(2).iter().map(|name| name.to_vec()).collect();
-    Ok(Step::Ask(Question::Listeners { kind, names }, finish_counts))
+    Ok(Step::Ask(
+        Question::Listeners { kind, names, audience: audience_of(state, id) },
+        finish_counts,
+    ))
 }
 
 /// Counts the subscribers of each name whose home is this lane.
-pub fn listeners(pubsub: &PubSub, kind: Kind, names: &[Vec<u8>]) -> Answer {
-    let count = |name: &Vec<u8>| u64::from(pubsub.registry().count(kind, name));
+pub fn listeners(pubsub: &PubSub, kind: Kind, names: &[Vec<u8>], audience: Audience) -> Answer {
+    let count = |name: &Vec<u8>| u64::from(pubsub.registry().count(kind, name, audience));
     Answer::Counts(names.iter().map(count).collect())
 }
 

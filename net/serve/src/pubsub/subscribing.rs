@@ -2,6 +2,7 @@
 //! subscriptions of connections that are closed or reset (`docs/decisions/subscriptions.md`).
 
 use ringlane_hooks::threshold::Threshold;
+use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_memory::Credit;
@@ -22,7 +23,8 @@ const ENDED_AT_ONCE_MAX: usize = 4;
 pub(super) fn begin(state: &mut LaneState, id: ConnectionId, request: Request) {
     state.publish_notices(); // Earlier messages are for the old subscriptions.
     let (connection, pubsub) = (state.clients.connections.running(id), &mut state.watchers.pubsub);
-    let subscriptions = pubsub.attach(&mut connection.listening);
+    let is_of_lane_port = connection.session.port_kind == PortKind::Lane;
+    let subscriptions = pubsub.attach(&mut connection.listening, is_of_lane_port);
     connection.parked.add(Reason::Command);
     if let Some(place) = subscriptions.place() {
         return subscriptions.enqueue(request, place);

@@ -76,6 +76,8 @@ pub enum Message {
     /// Requests of such clients that bypass their sockets.
     Requests(Vec<Request>),
     Tls(Box<TlsClient>),
+    /// A socket on which a thread sends commands as this user.
+    ServeUser(OwnedFd, ringlane_access::UserId),
     /// A socket of the server's own import.
     Import(OwnedFd),
     /// A lane of another node asks for a connection.

@@ -14,6 +14,7 @@
 pub mod alerts;
 pub mod census;
 pub mod cluster_state;
+pub mod delayed_flush;
 pub mod denials;
 pub mod directory;
 pub mod documents;
@@ -22,6 +23,7 @@ pub mod gathering;
 pub mod http_numbers;
 pub mod inbox;
 pub mod lag;
+pub mod layout_refusals;
 pub mod origins;
 pub mod patterns_reply;
 pub mod pause;

@@ -10,6 +10,7 @@ use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
 use ringlane_disk::cold::ColdFile;
 use ringlane_io::ring::Waker;
 use ringlane_locks::Permit;
+use ringlane_memcached::Statistics;
 use ringlane_memory::NodeMemory;
 use ringlane_message::loan::Loan;
 use ringlane_message::mailbox::SleepFlag;
@@ -27,11 +28,13 @@ use ringlane_tracking::TrackingCounts;
 use crate::shared::alerts::SharedAlerts;
 use crate::shared::census::ConnectionCensus;
 use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::delayed_flush::DelayedFlush;
 use crate::shared::denials::Denials;
 use crate::shared::free_cores::FreeCores;
 use crate::shared::gathering::Gathering;
 use crate::shared::http_numbers::HttpNumbers;
 use crate::shared::inbox::{Inbox, Message};
+use crate::shared::layout_refusals::LayoutRefusals;
 use crate::shared::origins::OriginQueue;
 use crate::shared::pause::NodePause;
 use crate::shared::region_sessions::NewSessions;
@@ -143,6 +146,9 @@ pub struct Shared {
     pub http: Arc<HttpNumbers>,
     pub alerts: SharedAlerts,
     pub denials: Denials,
+    pub layout_refusals: LayoutRefusals,
+    pub memcached_counts: Statistics,
+    pub delayed_flush: DelayedFlush,
     pub region_status: SharedRegionStatus,
     pub disk: SharedDisk,
     pub origins: Vec<OriginQueue>,
@@ -211,6 +217,9 @@ impl Shared {
             monitors: MonitorCounts::new(lane_ids.len()),
             message_queues: SharedQueues::new(lane_ids.len()),
             registries: Registries::new(lane_ids.len()),
+            memcached_counts: Statistics::new(lane_ids.len()),
+            layout_refusals: LayoutRefusals::default(),
+            delayed_flush: DelayedFlush::default(),
             class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
             hash_seed,
             started,

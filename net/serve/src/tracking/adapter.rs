@@ -1,7 +1,7 @@
 //! Connects `Trackings` to the lane. It feeds in reads and key changes, and writes invalidations to connections.
 
 use bytes::Bytes;
-use ringlane_base::{Database, LaneId};
+use ringlane_base::{Database, LaneId, Slot};
 use ringlane_command::{Args, CommandSpec};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::ring::ConnectionId;
@@ -207,9 +207,19 @@ impl LaneState {
                 Some(None) => return, // The user has been deleted, and the connection is about to close.
                 user => user.flatten().map(|user| &**user),
             };
-        let Some(Push { keys }) = client.accept((self.lane, id), invalidation, user) else {
+        let Some(Push { mut keys }) = client.accept((self.lane, id), invalidation, user) else {
             return;
         };
+        if client.is_broadcast()
+            && connection.session.port_kind == PortKind::Lane
+            && let Some(keys) = &mut keys
+        {
+            // A cluster client listens at every lane port. If a key has just left this lane, a flush follows.
+            keys.retain(|key| self.cluster.owners.lane_of(Slot::of(key)) == self.lane);
+            if keys.is_empty() {
+                return;
+            }
+        }
         match client.redirect() {
             None if connection.session.version == Version::Resp3 => {
                 let is_own = match invalidation {

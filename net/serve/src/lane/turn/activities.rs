@@ -42,7 +42,7 @@ use crate::memory::waiting::{self, ADMITTED_PER_TURN_MAX};
 use crate::multi::bulk::SLICE_KEYS_MAX;
 use crate::multi::bulk_replies;
 use crate::multi::coordinator::grants::{GRANTED_KEYS_MAX, send_grants};
-use crate::multi::offered;
+use crate::multi::{offered, split};
 use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
 use crate::offload::commands::begin_queued_script;
@@ -170,6 +170,8 @@ activities! {
             slice |lane| if owner::is_due(&lane.state) { owner::work(&mut lane.state) }, guest skip;
         "returned_transactions" within SLICE_US "microseconds", due |lane| offered::is_due(&lane.state),
             slice |lane| if offered::is_due(&lane.state) { offered::work(&mut lane.state) }, guest skip;
+        "split_transactions" within SLICE_US "microseconds", due |lane| lane.state.tasks.split_transactions.is_due(),
+            slice |lane| if lane.state.tasks.split_transactions.is_due() { split::work(&mut lane.state) }, guest skip;
         "blocked" within (WOKEN_PER_SLICE.usual()) "commands", due |lane| lane.state.watchers.blocked.wakes().is_due(),
             slice |lane| if lane.state.watchers.blocked.wakes().is_due() { lane.state.work_on_wakes() };
         "locks" within 1 "check",

@@ -11,8 +11,8 @@ use ringlane_io::listeners::{self, PortKind};
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
 use ringlane_io::socket::Socket;
-use ringlane_session::Session;
 use ringlane_session::reply::RespReply;
+use ringlane_session::{Claim, Session};
 
 use super::Lane;
 use crate::access::login;
@@ -49,6 +49,7 @@ impl Lane {
                 // New clients are dropped during shutdown.
                 Message::Run(_)
                 | Message::Serve(..)
+                | Message::ServeUser(..)
                 | Message::Import(_)
                 | Message::Tls(_)
                 | Message::Relayed(..)
@@ -71,6 +72,9 @@ impl Lane {
                     if let Some(speaks_for) = speaks_for {
                         login::as_proxy(session, speaks_for);
                     }
+                }),
+                Message::ServeUser(socket, id) => self.serve_socket(socket, |session| {
+                    session.set_claim(Claim::User { id, version: None });
                 }),
                 Message::Import(socket) => self.serve_socket(socket, |session| {
                     login::as_server(session);

@@ -1,15 +1,24 @@
 //! This module runs the translators of memcached's clients. `tls.rs` calls it after it has decrypted input and before
 //! it encrypts output, so the rest of the lane sees an ordinary RESP connection.
 
-use ringlane_base::{LogLimit, Millis};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlane_base::{LaneId, LogLimit, Millis};
+use ringlane_command::{renames, table};
 use ringlane_io::ring::ConnectionId;
-use ringlane_memcached::{Keyspace, Options, Translator};
+use ringlane_memcached::{Flush, Host, Keyspace, Options, Translator};
+use ringlane_resp::{BLOB_BYTES_MIN, write_command};
+use ringlane_session::Session;
 use ringlane_settings::LiveSettings;
-use ringlane_store::Classes;
+use ringlane_store::{Classes, Policy, Store};
 
 use super::Lane;
-use crate::access::login;
+use crate::access::{check, login};
 use crate::clients::connection::Phase;
+use crate::lane::state::LaneState;
+use crate::shared::delayed_flush::DelayedFlush;
+use crate::shared::state::Shared;
 
 /// The library name that CLIENT LIST shows for a memcached client.
 const LIBRARY_NAME: &[u8] = b"memcached";
@@ -27,17 +36,26 @@ pub(super) struct Translation {
 
 impl Default for Translation {
     fn default() -> Self {
-        let options = Options { item_bytes_max: 0, keyspace: Keyspace::Whole, connections_max: 0 };
+        let options = Options {
+            item_bytes_max: 0,
+            keyspace: Keyspace::Whole,
+            refusable_bytes_min: usize::MAX,
+            has_logins: true,
+            is_upgraded: false,
+        };
         Self { options, scratch: Vec::new(), failed_reads_log: LogLimit::new() }
     }
 }
 
 impl Translation {
     /// Brings the options up to date.
-    pub(super) fn follow(&mut self, live: &LiveSettings, classes: &Classes) {
-        let Options { item_bytes_max, keyspace, connections_max } = &mut self.options;
+    pub(super) fn follow(&mut self, live: &LiveSettings, classes: &Classes, is_upgraded: bool) {
+        self.options.is_upgraded = is_upgraded;
+        self.options.refusable_bytes_min =
+            if live.policy == Policy::NoEviction { BLOB_BYTES_MIN } else { usize::MAX };
+        let Options { item_bytes_max, keyspace, has_logins, .. } = &mut self.options;
         *item_bytes_max = live.memcached_item_bytes_max.min(live.proto_max_bulk_bytes);
-        *connections_max = live.maxclients;
+        *has_logins = live.users.iter().len() > 1 || !login::is_open(live);
         let Some(wanted) = &live.memcached_class else { return *keyspace = Keyspace::Whole };
         match (classes.named(wanted.as_bytes()), &*keyspace) {
             (Some(class), Keyspace::Class { name, prefix })
@@ -71,11 +89,64 @@ impl Translation {
         &self.scratch
     }
 
-    pub(super) fn replies(&mut self, translator: &mut Translator, resp: &[u8]) -> &[u8] {
+    /// Translates the output of a session that has a translator, and acts on a `flush_all` that it answers.
+    pub(super) fn replies(
+        &mut self,
+        session: &mut Session,
+        resp: &[u8],
+        shared: &Arc<Shared>,
+        store: &Store,
+        lane: LaneId,
+    ) -> &[u8] {
         self.scratch.clear();
-        translator.translate_replies(resp, &mut self.scratch);
+        let Some(mut translator) = session.translator.take() else { return &self.scratch };
+        let flush_words = || permitted_flush(&self.options.keyspace, session, store.classes());
+        let host = Host {
+            options: &self.options,
+            statistics: &shared.memcached_counts,
+            lane: lane.index(),
+            unix_seconds: store.now().wall.0 / 1000,
+            may_flush: &|| flush_words().is_some(),
+        };
+        translator.translate_replies(resp, &host, &mut self.scratch);
+        match translator.take_flush() {
+            None => {}
+            Some(Flush::Done) => drop(shared.delayed_flush.cancel()),
+            Some(Flush::Delayed(seconds)) => {
+                if let (Some(words), Some(user)) = (flush_words(), &session.user) {
+                    let mut command = Vec::new();
+                    write_command(&mut command, &words);
+                    DelayedFlush::schedule(
+                        shared,
+                        Duration::from_secs(seconds),
+                        user.id(),
+                        command,
+                    );
+                }
+            }
+        }
+        session.translator = Some(translator);
         &self.scratch
     }
+}
+
+/// The value of `Options::is_upgraded`.
+#[inline]
+pub(super) fn is_upgraded(state: &LaneState) -> bool {
+    state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.speaks(6))
+}
+
+/// Returns the command for `flush_all`, if it is enabled and the session may run it.
+#[cold]
+fn permitted_flush<'a>(
+    keyspace: &'a Keyspace,
+    session: &Session,
+    classes: &Classes,
+) -> Option<Vec<&'a [u8]>> {
+    let (name, mut words) = keyspace.flush_command()?;
+    words.insert(0, renames::current_name(name)?.as_bytes());
+    let spec = table::resolve(&words).ok()?;
+    check::permits(session, spec, &words, classes).then_some(words)
 }
 
 impl Lane {

@@ -388,7 +388,9 @@ fn refuse_saves(lane: &Lane) {
     let shared = &lane.state.shared;
     let snapshots = std::mem::take(&mut shared.disk.status().snapshots);
     for snapshot in snapshots {
-        if let Snapshot::File(Some((lane, ticket))) = snapshot {
+        if let Snapshot::File(waiters) = snapshot
+            && let [(lane, ticket)] = waiters[..]
+        {
             let written = Written { ticket, result: Err("ERR There is no disk".to_owned()) };
             shared.send_back(lane, Message::Written(Box::new(written)));
         }

@@ -15,9 +15,9 @@ use ringlane_io::socket::Socket;
 use ringlane_session::PortRole;
 use tracing::debug;
 
-use super::Lane;
 use super::sends::awaits_send;
 use super::sources::Arrival;
+use super::{Lane, memcached};
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::shared::inbox::TlsClient;
@@ -102,6 +102,7 @@ impl Lane {
     /// budget.
     #[inline(never)]
     pub(super) fn decode(&mut self, id: ConnectionId, arrival: Option<&Arrival>) -> usize {
+        let is_upgraded = memcached::is_upgraded(&self.state);
         let Some(connection) = self.state.clients.connections.get(id) else { return 0 };
         let is_open = connection.phase == Phase::Open;
         let Some(tls) = connection.tls().filter(|_| is_open) else { return 0 };
@@ -123,7 +124,11 @@ impl Lane {
         let (mut input, mut bytes) = (&plaintext[..], received.len().max(plaintext.len()));
         if let Some(translator) = &mut connection.session.translator {
             let kept_bytes = translator.waiting_bytes();
-            self.translation.follow(&self.state.config.live, self.state.store.classes());
+            self.translation.follow(
+                &self.state.config.live,
+                self.state.store.classes(),
+                is_upgraded,
+            );
             input = self.translation.requests(translator, input);
             bytes =
                 bytes.max(input.len()).max(kept_bytes.saturating_sub(translator.waiting_bytes()));
@@ -185,6 +190,7 @@ impl Lane {
 
     /// Submits the TLS records that a partial send has left, or else encrypts and submits the next part of the output.
     fn send_records(&mut self, id: ConnectionId, send_state: SendState) {
+        let is_upgraded = memcached::is_upgraded(&self.state);
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         let (socket, mut waits) = (connection.socket(), awaits_send(connection));
         let Some(tls) = connection.socket.as_mut().and_then(Socket::tls) else { return };
@@ -192,11 +198,15 @@ impl Lane {
         if tls.unsent().is_empty() {
             let part =
                 pending.buffer.part(pending.sent, SEND_ENCRYPTED_BYTES_MAX, &mut self.tls.scratch);
-            let is_encrypted = match &mut connection.session.translator {
-                Some(translator) => {
-                    tls.encrypt_translated(self.translation.replies(translator, part), part.len())
-                }
-                None => tls.encrypt(part),
+            let is_encrypted = if connection.session.translator.is_some() {
+                let (shared, store) = (&self.state.shared, &self.state.store);
+                self.translation.follow(&self.state.config.live, store.classes(), is_upgraded);
+                let session = &mut connection.session;
+                let replies =
+                    self.translation.replies(session, part, shared, store, self.state.lane);
+                tls.encrypt_translated(replies, part.len())
+            } else {
+                tls.encrypt(part)
             };
             if !is_encrypted {
                 self.state.metrics.stats.tls_errors += 1;

@@ -25,6 +25,7 @@ use ringlane_store::{Detail, Store};
 
 use crate::execute::counted::Counted;
 use crate::multi::coordinator::groups::{Group, group_of};
+use crate::multi::split::PartId;
 use crate::offload::offloads::Offload;
 use crate::offload::scripts::{ScriptOffload, tape_of};
 use crate::wait::choice::{Choice, choose};
@@ -108,6 +109,8 @@ pub struct Coordinator {
     pub heavy: Option<Box<Heavy>>,
     /// If this transaction consists of the parts of a single-slot bulk command, the index of that command.
     pub bulk: Option<u32>,
+    /// Set if this transaction is a part of one that is split by slot.
+    pub split: Option<PartId>,
     /// Set if the scripts may touch keys that they do not name.
     pub(super) undeclared_keys: Option<Box<UndeclaredKeys>>,
 }
@@ -167,6 +170,7 @@ impl Coordinator {
             wait: None,
             heavy: None,
             bulk: None,
+            split: None,
             undeclared_keys: None,
         }
     }

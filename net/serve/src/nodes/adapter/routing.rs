@@ -187,6 +187,11 @@ impl LaneState {
         if Shard::all().any(|it| old.lane_of_shard(it) == lane && new.lane_of_shard(it) != lane) {
             // This lane no longer sees the changes of a shard, so tracking clients have to drop their caches.
             self.watchers.invalidate_all(None);
+            let sessions = self.clients.connections.iter_mut().map(|it| &mut it.session);
+            self.cluster.shard_moves.note_loss(sessions, self.store.now().steady);
+        }
+        if Shard::all().any(|it| old.lane_of_shard(it) != new.lane_of_shard(it)) {
+            self.cluster.shard_moves.note_move();
         }
         self.touch_watches(|slot| old.lane_of(slot) != new.lane_of(slot));
         self.watchers.tracking.on_new_owners(&old, &new, &mut self.exchange.mailer);

@@ -1,0 +1,135 @@
+"""Tests that each lane port behaves like a primary of its own, as cluster clients expect."""
+
+import collections
+import contextlib
+
+import pytest
+import redis
+
+from support.cluster import until
+from support.deployment import Caller
+from support.nodes import PASSWORD, Cluster, connect
+
+KEYS = [f"key:{number}" for number in range(300)]
+LIBRARY = "#!lua name=library\nredis.register_function('one', function() return 1 end)"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    settings = {"layout": "spread", "lanes": 3, "notify_keyspace_events": "E$", "appendonly": "yes"}
+    with Cluster(tmp_path_factory.mktemp("nodes"), **settings) as cluster:
+        cluster.start_all()
+        yield cluster
+
+
+def lane_ports(cluster):
+    return [port for server in cluster.servers.values() for port in server.lane_ports]
+
+
+def callers(stack, ports):
+    return [stack.enter_context(Caller(port, protocol=2)) for port in ports]
+
+
+def test_each_port_counts_the_subscribers_that_connected_through_it(cluster):
+    ports = [*cluster.ports, *lane_ports(cluster)]
+    with contextlib.ExitStack() as stack:
+        askers = callers(stack, ports)
+        for port in (ports[0], ports[3], ports[3], ports[7]):
+            (subscriber,) = callers(stack, [port])
+            subscriber("SUBSCRIBE news")
+            subscriber("PSUBSCRIBE", f"pattern:{port}")
+        counts = [{0: 1, 3: 2, 7: 1}.get(index, 0) for index in range(len(ports))]
+        assert [ask("PUBSUB NUMSUB news")[1] for ask in askers] == counts
+        assert [ask("PUBSUB CHANNELS") for ask in askers] == [["news"] * bool(it) for it in counts]
+        assert [ask("PUBSUB NUMPAT") for ask in askers] == [int(bool(it)) for it in counts]
+    with contextlib.ExitStack() as stack:
+        askers = callers(stack, ports)
+        until(lambda: not any(ask("PUBSUB NUMSUB news")[1] + ask("PUBSUB NUMPAT") for ask in askers))
+
+
+def listen_to_events(call):
+    call("SUBSCRIBE __keyevent@0__:set")
+    return lambda: [call.read()[2]]
+
+
+def listen_to_invalidations(call):
+    call("CLIENT TRACKING ON BCAST REDIRECT", call("CLIENT ID"))
+    call("SUBSCRIBE __redis__:invalidate")
+    return lambda: call.read()[2]
+
+
+def listen_to_commands(call):
+    call("MONITOR")
+    return lambda: [it.split('"')[0] for it in call.read().split('"SET" "')[1:]]
+
+
+@pytest.mark.parametrize("listen", [listen_to_events, listen_to_invalidations, listen_to_commands])
+def test_a_lane_port_reports_only_its_own_keys(cluster, listen):
+    with contextlib.ExitStack() as stack:
+        ports = lane_ports(cluster)
+        readers = dict(zip(ports, map(listen, callers(stack, ports)), strict=True))
+        client = stack.enter_context(redis.RedisCluster("127.0.0.1", ports[0], password=PASSWORD))
+        own = collections.defaultdict(list)
+        for key in KEYS:
+            client.set(key, 1)
+            own[client.get_node_from_key(key).port].append(key)
+        for port, read in readers.items():
+            heard = []
+            while own[port][-1] not in heard:
+                heard += read()
+            assert heard == own[port]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("SAVE", "BGSAVE", "BGSAVE SCHEDULE", "BGREWRITEAOF", "LASTSAVE", "FLUSHALL", "FLUSHDB ASYNC"),
+        *("DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "SCRIPT FLUSH", "FUNCTION FLUSH", "FUNCTION STATS"),
+        *("CONFIG RESETSTAT", "CONFIG SET timeout 0", "SLOWLOG RESET", "LATENCY RESET", "MEMORY PURGE"),
+        *("ACL SETUSER app on", "ACL DELUSER app", "WAIT 0 1", "CLIENT SETNAME app"),
+    ],
+)
+def test_a_command_that_is_sent_to_every_primary_succeeds(cluster, line):
+    def is_idle(port):
+        with connect(port) as client:
+            info = client.info("persistence")
+        return not (info["rdb_bgsave_in_progress"] or info["aof_rewrite_in_progress"])
+
+    until(lambda: all(map(is_idle, cluster.ports)))
+    with contextlib.ExitStack() as stack:
+        primaries = callers(stack, lane_ports(cluster))
+        for primary in primaries:
+            primary("PING")
+        for primary in primaries:
+            primary.send(line)
+        for primary in primaries:
+            primary.read()
+
+
+def test_a_scan_or_a_flush_across_moving_shards_covers_every_key_or_fails(tmp_path):
+    keys = {f"key:{number}".encode() for number in range(5000)}
+    with Cluster(tmp_path, layout="spread", lanes=2) as cluster:
+        cluster.start_all()
+        main = connect(cluster.ports[0])
+        main.mset(dict.fromkeys(keys, 1))
+        cluster.stop(cluster.ports[2])
+        port = lane_ports(cluster)[0]
+        with (
+            redis.RedisCluster("127.0.0.1", port, password=PASSWORD) as scanner,
+            redis.RedisCluster("127.0.0.1", port, password=PASSWORD) as flusher,
+        ):
+            assert flusher.dbsize(target_nodes=flusher.PRIMARIES) == len(keys)
+            scan = scanner.scan_iter(count=10)
+            seen = {next(scan)}
+            cluster.start(cluster.ports[2])
+            cluster.wait_until_replicated(cluster.ports[0])
+            until(lambda: len(cluster.keys_of(cluster.ports[2], 10)) == 10)
+            with contextlib.suppress(redis.RedisError, KeyError):
+                assert seen | set(scan) == keys
+
+            def has_flushed():
+                with contextlib.suppress(redis.RedisError):
+                    return flusher.flushall()
+
+            until(has_flushed)
+            assert main.dbsize() == 0
