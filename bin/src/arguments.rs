@@ -10,6 +10,8 @@ use ringlane_settings::{Group, INCLUDE, Kind, ROWS, Row, nearest, row_named};
 
 use crate::backup::{Backup, arguments as backup};
 use crate::check::Check;
+use crate::cli::arguments as cli;
+use crate::cli::command::Cli;
 use crate::cluster::apply::Apply;
 use crate::cluster::arguments as cluster;
 use crate::cluster::command::Asking;
@@ -18,6 +20,7 @@ use crate::help::{self, HELP};
 use crate::import::{Import, arguments as import};
 use crate::locator::Locator;
 use crate::manual::Manual;
+use crate::memcached_options;
 use crate::ping::Ping;
 use crate::plan::{Planning, arguments as plan};
 use crate::region::arguments as region;
@@ -27,9 +30,12 @@ use crate::top::command::Top;
 use crate::warm::arguments as warm;
 use crate::warm::command::Warm;
 
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SOURCE_COMMIT"), ")");
+
 const REFERENCE: &str = "print-settings-reference";
 const CONFIG: &str = "config";
 const FILE: &str = "file";
+const CLI: &str = "cli";
 const IMPORT: &str = "import";
 const BACKUP: &str = "backup";
 const CLUSTER: &str = "cluster";
@@ -44,7 +50,7 @@ const CHECK: &str = "check";
 const MANUAL: &str = "manual";
 const DIRECTORY: &str = "directory";
 /// Subcommands that take no settings.
-const COMMANDS: [&str; 9] = [IMPORT, BACKUP, CLUSTER, REGION, TOP, WARM, CHECK, PLAN, MANUAL];
+const COMMANDS: [&str; 10] = [CLI, IMPORT, BACKUP, CLUSTER, REGION, TOP, WARM, CHECK, PLAN, MANUAL];
 
 const AFTER_HELP: &str = "\
 Every option is also an environment variable (RINGLANE_MAXMEMORY_POLICY for --maxmemory-policy) and \
@@ -61,6 +67,7 @@ Examples:
   ringlane /etc/redis/redis.conf                  use an existing Redis configuration
   ringlane --port 0                               listen on a free port and print it
   ringlane --join cache1,cache2,cache3 --requirepass \"$PASSWORD\"   form a cluster; run this on each host
+  ringlane cli get greeting                       send a command
   ringlane cluster status                         show the health of the cluster
   ringlane doctor                                 check that the server or cluster is fit for production
   ringlane top                                    show live statistics
@@ -77,6 +84,8 @@ Examples:
 pub enum Request {
     /// Print this text and exit successfully.
     Print(String),
+    /// Send commands to a server.
+    Cli(Box<Cli>),
     /// Copy another server's keys.
     Import(Box<Import>),
     /// Back up a server or a cluster.
@@ -139,19 +148,20 @@ pub struct Given {
     pub input: bool,
     /// Name and value as given.
     pub settings: Vec<(String, String)>,
+    /// Whether the program was started under the name of Redis's or Valkey's server.
+    pub is_called_redis: bool,
 }
 
 /// Options that take no value and are not settings.
 const OTHERS: [&str; 6] = ["--help", "-h", "--version", "-V", "-v", "--print-settings-reference"];
-/// Dockerfiles and Compose files put one of these program names before the arguments.
-const PROGRAMS: [&str; 2] = ["redis-server", "valkey-server"];
+/// The program also answers to these names. Dockerfiles and Compose files put a name before the arguments.
+const OWN_NAME: &str = "ringlane";
+const SERVER_NAMES: [&str; 2] = ["redis-server", "valkey-server"];
+const CLI_NAMES: [&str; 2] = ["redis-cli", "valkey-cli"];
 
 /// Reads the arguments, the program's name first. The error is one line.
 pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, String> {
-    let mut words: Vec<OsString> = arguments.into_iter().skip(1).collect();
-    if words.first().is_some_and(|word| PROGRAMS.iter().any(|program| word == program)) {
-        words.remove(0);
-    }
+    let (words, is_called_redis) = without_program(arguments.into_iter());
     let (mut visit, name_words) = Visit::named(&words).unzip();
     if visit.is_none()
         && words.first().is_some_and(|word| COMMANDS.iter().any(|command| word == command))
@@ -162,13 +172,14 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
         && let Some(word) = words.first().and_then(|word| word.to_str())
         && is_meant_as_subcommand(word)
     {
-        return if word == HELP {
-            help_on(&words[1..])
-        } else {
-            Err(help::unknown_subcommand(&command(), word))
+        return match word {
+            HELP => help_on(&words[1..]),
+            "memcached" => Err(memcached_options::program_error()),
+            _ => Err(help::unknown_subcommand(&command(), word)),
         };
     }
-    let (mut given, mut locator) = (Given::default(), Locator::default());
+    let (mut given, mut locator) =
+        (Given { is_called_redis, ..Given::default() }, Locator::default());
     let (name, mut rest) = words.split_at(name_words.unwrap_or(0));
     while let Some((word, after)) = rest.split_first() {
         rest = after;
@@ -190,7 +201,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
         } else if let Some(option) = text.strip_prefix("--") {
             rest = given.option(option, rest)?;
         } else if text.starts_with('-') {
-            return Err(unknown(text));
+            return Err(if visit.is_some() { not_listed(text) } else { unknown(text) });
         } else {
             given.file(word)?;
         }
@@ -202,6 +213,25 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
         }
         None => Request::Serve(given),
     })
+}
+
+/// Returns the arguments after the program's name, and whether that name is one of `SERVER_NAMES`. Under one of
+/// `CLI_NAMES`, they begin with that subcommand.
+fn without_program(mut arguments: impl Iterator<Item = OsString>) -> (Vec<OsString>, bool) {
+    let path = PathBuf::from(arguments.next().unwrap_or_default());
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    let mut words: Vec<OsString> = arguments.collect();
+    let is_among = |word: &OsString, names: &[&str]| names.iter().any(|name| word == name);
+    let is_program = |word: &OsString| {
+        word == OWN_NAME || is_among(word, &SERVER_NAMES) || is_among(word, &CLI_NAMES)
+    };
+    if !is_among(&name, &CLI_NAMES) && words.first().is_some_and(is_program) {
+        name = words.remove(0);
+    }
+    if is_among(&name, &CLI_NAMES) {
+        words.insert(0, CLI.into());
+    }
+    (words, is_among(&name, &SERVER_NAMES))
 }
 
 /// Whether the first argument is a plain word that names no file.
@@ -313,6 +343,13 @@ fn words_taken(kind: Kind, has_value: bool, rest: &[OsString]) -> usize {
 }
 
 fn unknown(option: &str) -> String {
+    if let Some(advice) = memcached_options::advice(option) {
+        return format!("unknown option '{option}'; {advice}");
+    }
+    not_listed(option)
+}
+
+fn not_listed(option: &str) -> String {
     match nearest(option.trim_start_matches('-')) {
         Some(row) => format!("unknown option '{option}'; did you mean '--{}'?", row.name),
         None => format!("unknown option '{option}'; `ringlane --help` lists the options"),
@@ -320,24 +357,34 @@ fn unknown(option: &str) -> String {
 }
 
 /// Parses a command line that has no settings.
-fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
+fn with_clap(mut words: Vec<OsString>) -> Result<Request, String> {
     let first = words.first().and_then(|word| word.to_str()).unwrap_or_default().to_owned();
-    let matches =
-        match command().try_get_matches_from(std::iter::once("ringlane".into()).chain(words)) {
-            Ok(matches) => matches,
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::DisplayHelp
-                        | ErrorKind::DisplayVersion
-                        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
-                ) =>
-            {
-                return Ok(Request::Print(error.render().to_string()));
-            }
-            Err(error) => return Err(one_line(&first, &error)),
-        };
+    let matches = match command()
+        .try_get_matches_from(std::iter::once("ringlane".into()).chain(words.clone()))
+    {
+        Ok(matches) => matches,
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::DisplayHelp
+                    | ErrorKind::DisplayVersion
+                    | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+            ) =>
+        {
+            return Ok(Request::Print(error.render().to_string()));
+        }
+        Err(error) => {
+            // As in redis-cli, -h is the host, and asks for help if it has no value.
+            let lacks_value = |at: &usize| {
+                words.get(at + 1).is_none_or(|next| next.as_encoded_bytes().starts_with(b"-"))
+            };
+            let at = (0..words.len()).filter(|at| words[*at] == "-h").find(lacks_value);
+            words[at.ok_or_else(|| one_line(&first, &error))?] = "--help".into();
+            return with_clap(words);
+        }
+    };
     Ok(match matches.subcommand() {
+        Some((CLI, matches)) => Request::Cli(Box::new(cli::read(matches)?)),
         Some((BACKUP, matches)) => Request::Backup(Box::new(backup::read(matches)?)),
         Some((CLUSTER, matches)) => Request::Ask(cluster::read(matches)?),
         Some((REGION, matches)) => Request::Region(region::read(matches)?),
@@ -356,7 +403,7 @@ fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
 
 fn command() -> Command {
     let mut command = Command::new("ringlane")
-        .version(concat!(env!("CARGO_PKG_VERSION"), " (", env!("SOURCE_COMMIT"), ")"))
+        .version(VERSION)
         .disable_help_subcommand(true)
         .about("Ringlane is a distributed in-memory cache that works with any Redis client")
         .after_help(AFTER_HELP)
@@ -380,6 +427,7 @@ fn command() -> Command {
                 .help("Print docs/settings.md and exit"),
         );
     command = command
+        .subcommand(cli::command(CLI))
         .subcommand(import::command(IMPORT))
         .subcommand(backup::command(BACKUP))
         .subcommand(cluster::command(CLUSTER))
@@ -480,7 +528,7 @@ fn one_line(command: &str, error: &clap::Error) -> String {
 mod tests {
     use super::*;
 
-    fn written(Given { path, input, settings }: &Given) -> String {
+    fn written(Given { path, input, settings, .. }: &Given) -> String {
         let mut path = path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
         path.push_str(if *input { "-" } else { "" });
         let words: Vec<String> =
@@ -503,6 +551,7 @@ mod tests {
                 format!("{visit}{}{}", locator.password_and_host(), written(&given))
             }
             Ok(Request::Write(manual)) => manual.directory.display().to_string(),
+            Ok(Request::Cli(cli)) => format!("{cli:?}"),
             Ok(Request::Import(import)) => import.from,
             Ok(Request::Backup(it)) => format!("{} {}", it.source.endpoint, it.directory.display()),
             Ok(Request::Ask(asking)) => format!("{asking:?}"),
@@ -580,7 +629,11 @@ mod tests {
             ("r.conf --port 1 -", "r.conf-:port=1"),
             ("--port", "! option '--port' needs a value"),
             ("--requirepass --appendonly no", "! option '--requirepass' needs a value"),
-            ("-p 1", "! unknown option '-p'; `ringlane --help` lists the options"),
+            ("-z 1", "! unknown option '-z'; `ringlane --help` lists the options"),
+            (
+                "-m 64",
+                "! unknown option '-m'; use --maxmemory (docs/memcached.md translates memcached's options)",
+            ),
             ("--slowlog-log-slower-than -1", ":slowlog-log-slower-than=-1"),
             ("--maxmemry 1", "! unknown option '--maxmemry'; did you mean '--maxmemory'?"),
             ("--zzz", "! unknown option '--zzz'; `ringlane --help` lists the options"),

@@ -20,6 +20,7 @@ use crate::lane_count;
 use crate::limits;
 use crate::logs::Destination;
 use crate::mapped;
+use crate::notices;
 use crate::reload::Reloader;
 use crate::sentinel;
 use crate::signals::Signals;
@@ -34,6 +35,7 @@ pub fn serve(
     sources: Sources,
     logs: Destination,
     background: Option<Background>,
+    is_called_redis: bool,
 ) -> Result<(), String> {
     panics_end_the_process();
     allocator::introduce();
@@ -44,6 +46,7 @@ pub fn serve(
     let origins = Origins::new(start.origins)?;
     log_ineffective_settings(settings);
     limits::check_machine(settings)?;
+    notices::log_retention(settings, is_called_redis);
     lane_count::warn_if_too_many(settings);
     limits::raise(settings, start.lanes)?;
     // Before any thread starts, since threads inherit what is blocked.
@@ -206,14 +209,6 @@ fn log_ineffective_settings(settings: &Settings) {
     if start.adopts_keys && start.cluster.is_none() {
         tracing::info!("adopt-keys has no effect without --join");
     }
-    // A cluster node creates the directory itself.
-    if start.cluster.is_none() && !start.directory.is_dir() {
-        let directory = start.directory;
-        tracing::warn!(
-            "the directory {} does not exist; create it or change `dir`",
-            directory.display()
-        );
-    }
 }
 
 /// A lane that panicked leaves its keys unreachable, so the process ends with the reason.
@@ -248,16 +243,17 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
         policy = settings.live().policy.name(),
         "Ready to accept connections on {addresses}"
     );
-    if server.client_addresses().iter().all(|address| address.ip().is_loopback()) {
-        let lacks_password = settings.live().users.default_user().has_no_password();
-        let opens =
-            if start.cluster.is_some() && lacks_password { "requirepass" } else { "--bind '*'" };
-        tracing::info!("only this machine can connect; set {opens} to accept other hosts");
-    }
+    notices::log_reach(server, settings);
     let http = http.addresses().first();
     if let Some(address) = http {
         let scheme = if start.http_tls { "https" } else { "http" };
         tracing::info!("serving HTTP on {scheme}://{address}");
+        let place = if address.ip().is_unspecified() {
+            format!("localhost:{}", address.port())
+        } else {
+            address.to_string()
+        };
+        tracing::info!("the console is at {scheme}://{place}/console");
     }
     let port = server.addresses().first().map_or(0, std::net::SocketAddr::port);
     let mut output = std::io::stdout().lock();

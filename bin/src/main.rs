@@ -12,8 +12,11 @@ mod background;
 mod backup;
 mod boot;
 mod check;
+mod cli;
 mod cluster;
 mod columns;
+mod container;
+mod data_directory;
 mod doctor;
 mod ending;
 mod help;
@@ -26,12 +29,15 @@ mod logs;
 mod machine;
 mod manual;
 mod mapped;
+mod memcached_options;
+mod notices;
 mod ping;
 mod plan;
 mod progress;
 mod region;
 mod reload;
 mod remote;
+mod secrets;
 mod sentinel;
 mod signals;
 mod systemd;
@@ -62,6 +68,7 @@ fn main() -> ExitCode {
 fn run() -> Result<(), String> {
     let given = match arguments::parse(std::env::args_os())? {
         Request::Print(text) => return print(&text),
+        Request::Cli(cli) => std::process::exit(cli.run()),
         Request::Import(import) => return print(&import.run()?),
         Request::Backup(backup) => return print(&backup.run()?),
         Request::Ask(asking) => return print(&asking.run()?),
@@ -74,6 +81,7 @@ fn run() -> Result<(), String> {
         Request::Visit(visit, locator, given) => return run_visit(visit, &locator, given),
         Request::Serve(given) => given,
     };
+    let is_called_redis = given.is_called_redis;
     let sources = sources(given)?;
     // A misspelled variable is an error, like a misspelled option, because the intended setting would be missing.
     if let Some(name) = sources.unknown_variables().first() {
@@ -81,7 +89,8 @@ fn run() -> Result<(), String> {
     }
     let mut machine = machine::probe(Path::new("/"));
     let address_space = AddressSpace::probe(&mut machine, &sources)?;
-    let settings = Settings::load(machine, &sources).map_err(|error| error.to_string())?;
+    let settings = Settings::load(machine, &sources)
+        .map_err(|error| memcached_options::explain(error.to_string(), &sources.file))?;
     // systemd follows the process that it started.
     let background = (settings.start().daemonize && !systemd::waits())
         .then(Background::enter)
@@ -91,7 +100,8 @@ fn run() -> Result<(), String> {
     if let Some(address_space) = address_space {
         address_space.apply(&settings);
     }
-    boot::serve(&Arc::new(settings), sources, logs, background)
+    data_directory::check(&settings)?;
+    boot::serve(&Arc::new(settings), sources, logs, background, is_called_redis)
 }
 
 fn run_visit(visit: Visit, locator: &Locator, given: Given) -> Result<(), String> {
@@ -119,7 +129,7 @@ fn print(text: &str) -> Result<(), String> {
 
 /// Collects the sources of settings, and reads the settings file if one is named.
 fn sources(given: Given) -> Result<Sources, String> {
-    let Given { path, input: from_input, settings: arguments } = given;
+    let Given { path, input: from_input, settings: arguments, .. } = given;
     let path = path.or_else(|| std::env::var_os(PATH_VARIABLE).map(PathBuf::from));
     let file = match &path {
         Some(path) => std::fs::read(path)
@@ -134,10 +144,11 @@ fn sources(given: Given) -> Result<Sources, String> {
     }
     // Absolute, so that REWRITE and INFO name the same file from anywhere.
     let path = path.map(|path| std::path::absolute(&path).unwrap_or(path));
-    let variables = std::env::vars_os()
+    let mut variables = std::env::vars_os()
         .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)))
         .filter(|(name, _)| name != PATH_VARIABLE)
         .collect();
+    secrets::read_files(&mut variables)?;
     Ok(Sources { path, file, input, variables, arguments })
 }
 

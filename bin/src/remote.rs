@@ -51,6 +51,11 @@ pub fn tls_options() -> Vec<Arg> {
 
 /// Returns the server that the `options` name. This reads the certificate files. Every TLS option implies `--tls`.
 pub fn read(matches: &ArgMatches) -> Result<Address, String> {
+    read_with(matches, &password(matches)?)
+}
+
+/// Works like `read`, with this password unless the URL has one.
+pub fn read_with(matches: &ArgMatches, password: &str) -> Result<Address, String> {
     let text = |name| matches.get_one::<String>(name).cloned();
     let mut address = if let Some(url) = text("uri") {
         Address::read(&url)?
@@ -67,7 +72,7 @@ pub fn read(matches: &ArgMatches) -> Result<Address, String> {
     {
         *port = tls_port;
     }
-    address.complete_login(text("user").as_deref(), &password(matches));
+    address.complete_login(text("user").as_deref(), password);
     if address.is_tls || tls.is_given() {
         address.endpoint = tls.secure(&address.endpoint)?;
     }

@@ -58,7 +58,7 @@ pub fn read(matches: &ArgMatches) -> Result<Backup, String> {
     if source.database.is_some() {
         return Err("a backup has all databases; remove the database from the address".to_owned());
     }
-    source.complete_login(text("user"), &password(matches));
+    source.complete_login(text("user"), &password(matches)?);
     let tls = TlsArguments::read(matches);
     if source.is_tls || tls.is_given() {
         source.endpoint = tls.secure(&source.endpoint)?;

@@ -14,9 +14,7 @@ use super::target::{NodePort, Target};
 use crate::address::{Address, DEFAULT_PORT};
 use crate::arguments::APPLY;
 use crate::remote::{self, TlsArguments};
-
-/// The environment variables that may hold the password: first that of redis-cli, then that of the server.
-const PASSWORD_VARIABLES: [&str; 2] = ["REDISCLI_AUTH", "RINGLANE_REQUIREPASS"];
+use crate::secrets;
 
 const AFTER_HELP: &str = "\
 You can ask any node; it forwards the request to the Raft leader when necessary. NODE is an address as the status \
@@ -219,7 +217,7 @@ fn target(options: &ArgMatches) -> Result<Target, String> {
     };
     let of_url =
         address.login.as_ref().map(|it| String::from_utf8_lossy(&it.password).into_owned());
-    address.complete_login(text("user").as_deref(), &password(options));
+    address.complete_login(text("user").as_deref(), &password(options)?);
     let tls = Some(TlsArguments::read(options)).filter(|tls| address.is_tls || tls.is_given());
     let Endpoint::Tcp(host, port) = address.endpoint else {
         return Err("a node port is reached only by TCP: give a host and a port".to_owned());
@@ -233,23 +231,30 @@ fn target(options: &ArgMatches) -> Result<Target, String> {
             )
         })?),
     };
-    let password =
-        text("pass").or_else(cluster_password).or(of_url).unwrap_or_else(|| password(options));
+    let password = match text("pass") {
+        Some(password) => password,
+        None => cluster_password()?.or(of_url).map_or_else(|| password(options), Ok)?,
+    };
     let host = host.trim_matches(['[', ']']).to_owned();
     Ok(Target { host, node_port: node_port.into(), password, tls, login: address.login })
 }
 
 /// Returns the first password in `RINGLANE_CLUSTER_PASSWORD`.
-fn cluster_password() -> Option<String> {
-    let text = std::env::var(variable("cluster-password")).ok()?;
-    ringlane_settings::words(text.as_bytes()).ok()?.into_iter().next()
+fn cluster_password() -> Result<Option<String>, String> {
+    let text = secrets::variable("cluster-password")?.unwrap_or_default();
+    Ok(ringlane_settings::words(text.as_bytes()).unwrap_or_default().into_iter().next())
 }
 
 /// Returns the password from the command line or the environment, or an empty string if there is none.
-pub fn password(matches: &ArgMatches) -> String {
-    let variable = |name: &&str| std::env::var(name).ok();
+///
+/// # Errors
+/// The variable of the server's password names a file that cannot be used.
+pub fn password(matches: &ArgMatches) -> Result<String, String> {
     let given = matches.get_one::<String>("pass").cloned();
-    given.or_else(|| PASSWORD_VARIABLES.iter().find_map(variable)).unwrap_or_default()
+    match given.or_else(|| std::env::var("REDISCLI_AUTH").ok()) {
+        Some(password) => Ok(password),
+        None => Ok(secrets::variable("requirepass")?.unwrap_or_default()),
+    }
 }
 
 /// Returns a port from the command line or from the server's environment variable. A variable that is not a port

@@ -8,9 +8,11 @@
 //! | `cluster.rs` | checks the status, and compares the nodes |
 //! | `queues.rs` | finds job queues, and checks that they are safe |
 //! | `memcached.rs` | checks the class of the memcached ports |
+//! | `container.rs` | checks that a server in a container can be reached |
 //! | `findings.rs` | collects the findings, and formats them |
 
 mod cluster;
+mod container;
 mod findings;
 mod memcached;
 mod node;
@@ -82,6 +84,11 @@ fn examine(locator: &Locator, settings: &Settings) -> Result<Findings, String> {
     cluster::check(&survey, &mut findings);
     for node in &survey.nodes {
         node::check(node, &mut findings);
+    }
+    if let Some(node) =
+        survey.first().filter(|_| crate::container::is_inside() && locator.is_local())
+    {
+        container::check(node, &mut findings);
     }
     queues::check(&survey, &mut session, &mut findings);
     memcached::check(&survey, &mut session, &mut findings);

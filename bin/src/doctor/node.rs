@@ -148,25 +148,30 @@ fn disk(node: &Node) -> Option<Finding> {
     })
 }
 
+/// Whether other hosts can reach this address of `bind`.
+pub fn is_remote(address: &str) -> bool {
+    let parsed = address.trim_start_matches('-').parse::<IpAddr>();
+    parsed.map_or(address != "localhost", |it| !it.is_loopback())
+}
+
+/// The users that can log in without a password.
+pub fn open_users(node: &Node) -> Vec<&str> {
+    let open = node.users.iter().filter_map(|line| {
+        let mut words = line.split(' ').skip(1);
+        let (name, rules): (_, Vec<_>) = (words.next()?, words.collect());
+        (rules.contains(&"on") && rules.contains(&"nopass")).then_some(name)
+    });
+    open.collect()
+}
+
 fn passwords(node: &Node) -> impl Iterator<Item = Finding> {
-    let is_remote = |address: &str| {
-        address
-            .trim_start_matches('-')
-            .parse::<IpAddr>()
-            .map_or(address != "localhost", |it| !it.is_loopback())
-    };
     let has_http = node.setting("http-port") != "0";
     let mut addresses = node
         .setting("bind")
         .split_whitespace()
         .chain(node.setting("http-bind").split_whitespace().filter(|_| has_http));
     let listens_widely = addresses.any(is_remote);
-    let open = node.users.iter().filter_map(|line| {
-        let mut words = line.split(' ').skip(1);
-        let (name, rules): (_, Vec<_>) = (words.next()?, words.collect());
-        (rules.contains(&"on") && rules.contains(&"nopass")).then_some(name)
-    });
-    let open: Vec<&str> = open.collect();
+    let open = open_users(node);
     // Protected mode refuses other hosts as long as `default` has no password.
     let is_protected = node.setting("protected-mode") == "yes" && open.contains(&"default");
     let wants_certificates = node.setting("port") == "0"

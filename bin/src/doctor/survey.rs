@@ -18,6 +18,8 @@ pub struct Survey {
     pub status: Option<Result<Status, String>>,
     /// The addresses of the running nodes that could not be asked, with the reasons.
     pub unreachable: Vec<(String, String)>,
+    /// The `run_id` of the node that was asked first.
+    first_run_id: String,
 }
 
 pub struct Node {
@@ -55,10 +57,16 @@ impl Survey {
                 Err(reason) => unreachable.push((address, reason)),
             }
         }
-        if nodes.iter().all(|it| it.info.text("run_id") != first.info.text("run_id")) {
+        let first_run_id = first.info.text("run_id").to_owned();
+        if nodes.iter().all(|it| it.info.text("run_id") != first_run_id) {
             nodes.insert(0, first);
         }
-        Ok(Self { nodes, status, unreachable })
+        Ok(Self { nodes, status, unreachable, first_run_id })
+    }
+
+    /// The node that led to the others.
+    pub fn first(&self) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.info.text("run_id") == self.first_run_id)
     }
 }
 

@@ -40,7 +40,7 @@ impl Locator {
     ) -> Result<Option<&'a [OsString]>, String> {
         let (name, attached) =
             word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
-        let is_last = rest.is_empty();
+        let lacks_value = rest.first().is_none_or(|it| it.as_encoded_bytes().starts_with(b"-"));
         let mut value = || {
             let value = attached.or_else(|| rest.split_off_first()?.to_str());
             let value = value.filter(|value| !value.is_empty() || SHORT_OPTIONS.contains(&name));
@@ -50,7 +50,7 @@ impl Locator {
             ("--tls", None) => self.tls.tls = true,
             ("--insecure", None) => self.tls.insecure = true,
             // Without a value, this asks for help.
-            ("-h", None) if is_last => return Ok(None),
+            ("-h", None) if lacks_value => return Ok(None),
             ("-h" | "--host", _) => self.host = Some(value()?),
             ("-p", _) => {
                 let port = value()?;

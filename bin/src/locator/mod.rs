@@ -63,6 +63,11 @@ impl Locator {
         Ok(address)
     }
 
+    /// Whether the server is the one on this machine, because no option names a host.
+    pub fn is_local(&self) -> bool {
+        self.host.is_none() && self.address.is_none()
+    }
+
     fn host_among(&self, bind: &[BindAddress]) -> String {
         self.host.clone().unwrap_or_else(|| nearest(bind).to_string())
     }

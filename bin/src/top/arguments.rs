@@ -11,6 +11,7 @@ use crate::remote;
 pub fn command(name: &'static str) -> Command {
     Command::new(name)
         .about("Show live statistics of a running server")
+        .after_help("Press q to quit.")
         // As in redis-cli, -h is the host.
         .disable_help_flag(true)
         .args(remote::options())

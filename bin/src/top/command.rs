@@ -9,6 +9,7 @@ use ringlane_client::{Connection, Error, bytes, elements, number};
 use ringlane_resp::Value;
 
 use super::contents::Contents;
+use super::keyboard::Keyboard;
 use super::screen::{Page, Slow, Step};
 use crate::address::Address;
 use crate::info::Info;
@@ -20,9 +21,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 /// The least time between two calls of PATTERNS, which costs the server far more than INFO.
 const CONTENTS_INTERVAL: Duration = Duration::from_secs(10);
-/// The page size when there is no terminal.
-const ROWS: usize = 80;
-const COLUMNS: usize = 100;
 /// To the top left of the terminal.
 const HOME: &str = "\x1b[H";
 /// Clears what an earlier page has left of the line, or below it.
@@ -38,7 +36,7 @@ pub struct Top {
 }
 
 impl Top {
-    /// Updates the page until the output is closed, and returns the text to print at the end.
+    /// Updates the page until `q` is pressed or the output is closed, and returns the text to print at the end.
     ///
     /// # Errors
     /// One line: the server cannot be reached, or wants another password.
@@ -50,8 +48,9 @@ impl Top {
         if self.once || !io::stdout().is_terminal() {
             thread::sleep(SAMPLE_TIME);
             self.sample(&mut connection, &mut page)?;
-            return Ok(page.lines(ROWS, COLUMNS).join("\n") + "\n");
+            return Ok(page.lines(usize::MAX, usize::MAX).join("\n") + "\n");
         }
+        let _keyboard = Keyboard::watch();
         loop {
             let (rows, columns) = terminal.size();
             // The last line is where the cursor stands.

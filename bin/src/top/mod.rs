@@ -6,9 +6,11 @@
 //! | `arguments.rs` | the command line |
 //! | `command.rs` | the connection and the polling loop |
 //! | `contents.rs` | the reply of PATTERNS |
+//! | `keyboard.rs` | the key `q`, and the modes of the terminal |
 //! | `screen.rs` | the layout of the page |
 
 pub mod arguments;
 pub mod command;
 mod contents;
+mod keyboard;
 mod screen;

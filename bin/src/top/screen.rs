@@ -156,6 +156,7 @@ impl Page {
         let before = self.before.as_ref().unwrap_or(now);
         let mut lines = vec![self.title(now)];
         lines.extend(self.error.iter().map(|error| format!("! {error}")));
+        let notice_at = lines.len();
         lines.push(String::new());
         for (row, past) in ROWS.iter().zip(&self.past) {
             let room = columns.saturating_sub(NAME + VALUE);
@@ -173,9 +174,16 @@ impl Page {
             Err(reason) => (vec![format!("no key patterns: {reason}")], Vec::new()),
         };
         let mut lists = [lanes(now), commands(now, before), by_pattern, by_key, slow(&self.slow)];
+        let filled = |lines: &[String]| lines.iter().filter(|line| !line.is_empty()).count();
+        let wanted = filled(&lines) + filled(&spaced(&lists));
         shorten(&mut lists, rows.saturating_sub(lines.len()));
         lines.extend(spaced(&lists));
         lines.truncate(rows);
+        let hidden = wanted - filled(&lines);
+        if let Some(notice) = lines.get_mut(notice_at).filter(|_| hidden > 0) {
+            let what = if hidden == 1 { "row is" } else { "rows are" };
+            *notice = format!("{hidden} {what} hidden; enlarge the terminal, or use --once");
+        }
         lines.iter().map(|line| truncate_str(&printable(line), columns, "…").into_owned()).collect()
     }
 

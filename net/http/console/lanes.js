@@ -1,9 +1,9 @@
-// Shows the load of each lane.
+// Shows how the commands, keys and clients are spread over the lanes.
 
 import { bar } from './chart.js'
 import { Panel } from './panel.js'
 import { Table } from './table.js'
-import { bytes, count, exact, microseconds, perSecond } from './forms.js'
+import { bytes, count, microseconds, percent, perSecond } from './forms.js'
 
 const LANES_MAX = 64
 
@@ -14,7 +14,7 @@ const number = name => (/** @type {Lane} */ lane) => Number(lane[name])
 
 export class Lanes {
   constructor () {
-    this.most = 1
+    this.total = 1
     /** @param {string} title @param {string} field @param {(value: number) => string} form @param {boolean} [isMinor] */
     const column = (title, field, form, isMinor) => ({
       title,
@@ -28,8 +28,11 @@ export class Lanes {
     this.table = new Table('Lanes', [
       { title: 'Lane', show: lane => lane.name, order: lane => Number(lane.name), field: 'name', value: lane => lane.name },
       {
-        title: 'Load',
-        show: lane => bar(Number(lane.ops_per_sec) / this.most, `${exact(Number(lane.ops_per_sec))} commands per second`)
+        title: 'Share of commands',
+        show: lane => {
+          const share = Number(lane.ops_per_sec) / this.total
+          return bar(share, `${percent(share)} of all commands`)
+        }
       },
       column('Commands', 'ops_per_sec', perSecond),
       column('Longest turn', 'longest_turn_us', microseconds),
@@ -48,7 +51,7 @@ export class Lanes {
   /** @param {import('./info.js').Info} info */
   update (info) {
     const lanes = info.rows('lanes', 'lane')
-    this.most = Math.max(1, ...lanes.map(number('ops_per_sec')))
+    this.total = Math.max(1, lanes.map(number('ops_per_sec')).reduce((sum, rate) => sum + rate, 0))
     this.table.update(lanes)
   }
 }

@@ -1,6 +1,9 @@
 //! Serves `/console`, the web console. Its files are in `net/http/console` and are built into the program. They contain
 //! no data from the cache, so they need no password. The page fetches its data like any other HTTP client.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use axum::Router;
 use axum::extract::Path;
 use axum::http::header::{
@@ -10,6 +13,7 @@ use axum::http::header::{
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use ringlane_settings::{all_rows, names_of};
 
 use crate::compression;
 use crate::conditions::{is_cached, tag_of};
@@ -75,6 +79,13 @@ const FILES: &[File] = &files! {
     "values.js"
 };
 
+/// The one generated file: the description of each setting by its name, from the table of settings.
+static MEANINGS: LazyLock<String> = LazyLock::new(|| {
+    let meanings = all_rows().flat_map(|row| names_of(row).map(|name| (name, row.meaning)));
+    serde_json::to_string(&meanings.collect::<BTreeMap<_, _>>()).expect("texts can be serialised")
+});
+const MEANINGS_NAME: &str = "settings.json";
+
 pub fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/", get(redirect))
@@ -98,7 +109,8 @@ async fn redirect(head: HeaderMap) -> Response {
 const CONTENT_OF_PAGE: &[u8] = b"text/html";
 
 fn serve(name: &str, head: &HeaderMap) -> Response {
-    let Some(file) = FILES.iter().find(|file| file.name == name) else {
+    let generated = (name == MEANINGS_NAME).then(|| File { name: MEANINGS_NAME, text: &MEANINGS });
+    let Some(file) = FILES.iter().find(|file| file.name == name).or(generated.as_ref()) else {
         return Problem::new(StatusCode::NOT_FOUND, "the console has no such file").into_response();
     };
     // The tag is weak because the same text may be sent compressed.
@@ -126,6 +138,7 @@ fn content_type(name: &str) -> &'static str {
         Some("html") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
+        Some("json") => "application/json",
         Some("svg") => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     }

@@ -2,7 +2,7 @@
 //! on the plain ports themselves. The handshake threads accept on the TLS ports, and pass finished connections to the lanes.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Weak};
 
 use ringlane_base::LaneId;
@@ -165,12 +165,32 @@ impl Wanted<'_> {
         Ok(Ports { main, role: Vec::new(), memcached: Vec::new(), lanes: lanes? })
     }
 
-    /// Opens a port for every lane at every address of the main port. With a base, the ports are consecutive from it.
+    /// The addresses of the lane ports: those of the main port, or the loopback addresses that stand for them.
+    fn lane_addresses(&self, main: &[Listener]) -> Vec<IpAddr> {
+        let mut addresses = Vec::new();
+        for address in main.iter().map(|listener| listener.address.ip()) {
+            let address = match address {
+                _ if !self.start.lane_ports_are_local || address.is_loopback() => address,
+                // A container without IPv6 can listen on `::`, but has no `::1`.
+                IpAddr::V6(_) if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() => {
+                    Ipv6Addr::LOCALHOST.into()
+                }
+                IpAddr::V4(_) | IpAddr::V6(_) => Ipv4Addr::LOCALHOST.into(),
+            };
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
+    /// Opens a port for every lane at each of the `lane_addresses`. With a base, the ports are consecutive from it.
     fn open_lane_ports(
         &self,
         main: &[Listener],
         base: Option<u16>,
     ) -> Result<Vec<Vec<Listener>>, StartError> {
+        let addresses = self.lane_addresses(main);
         let mut lanes: Vec<Vec<Listener>> = Vec::new();
         for lane in 0..self.start.lanes {
             // In a cluster the ports must be consecutive, because the shard table names only the first.
@@ -178,9 +198,8 @@ impl Wanted<'_> {
             let base = base.or(first.filter(|_| self.start.cluster.is_some()));
             let wanted = base.map_or(0, |base| base.saturating_add(lane as u16));
             let mut listeners = Vec::new();
-            for main in main {
-                let address =
-                    SocketAddr::new(main.address.ip(), port_of(&listeners).unwrap_or(wanted));
+            for address in &addresses {
+                let address = SocketAddr::new(*address, port_of(&listeners).unwrap_or(wanted));
                 listeners.push(self.listen(PortKind::Lane, address)?);
             }
             lanes.push(listeners);

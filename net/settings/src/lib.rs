@@ -12,6 +12,7 @@ mod catalog;
 mod ceilings;
 mod cold;
 mod conf;
+mod defaults;
 mod definitions;
 mod file;
 mod inert;
@@ -34,7 +35,8 @@ mod web_address;
 
 pub use catalog::Catalog;
 pub use cold::{ColdSettings, TestValues};
-pub use conf::{INCLUDE, words};
+pub use conf::{INCLUDE, byte_words, words};
+pub use defaults::Defaults;
 pub use file::RewriteError;
 pub use inert::INERT;
 pub use kind::{BindAddress, BufferLimit, BufferLimits, Invalid, Kind, Value, format_cores};

@@ -10,6 +10,7 @@ use ringlane_store::{Classes, NoticeClasses, PackLimits, Policy};
 use ringlane_tls::TlsOptions;
 
 use crate::cold::{ColdSettings, TestValues};
+use crate::defaults::{Defaults, are_lane_ports_local};
 use crate::kind::{AUTO, BindAddress, BufferLimits, Value};
 use crate::origin::OriginSettings;
 use crate::persistence::{self, DamagedFiles, Fsync, RdbFlavour};
@@ -273,6 +274,8 @@ pub struct StartSettings {
     pub lane_port_base: Option<u16>,
     /// Whether these ports were configured explicitly.
     pub lane_ports_are_given: bool,
+    /// Whether the lane ports, with and without TLS, listen only on loopback, whatever `bind` says.
+    pub lane_ports_are_local: bool,
     pub databases: u8,
     /// None: the node serves alone.
     pub cluster: Option<ClusterSettings>,
@@ -298,6 +301,7 @@ pub struct StartSettings {
     pub test_values: TestValues,
     /// None: standard error.
     pub logfile: Option<PathBuf>,
+    pub defaults: Defaults,
     pub daemonize: bool,
     pub pidfile: Option<PathBuf>,
     pub renames: RenameRules,
@@ -662,6 +666,7 @@ impl LiveSettings {
             advertise: match values.choice(Id::Advertise) {
                 // There are no lane ports to redirect clients to.
                 _ if !listens_on_tcp(values) => Advertise::Off,
+                "auto" if are_lane_ports_local(values) => Advertise::Off,
                 "auto" => Advertise::Auto,
                 "node" => Advertise::Node,
                 "lanes" => Advertise::Lanes,
@@ -739,6 +744,7 @@ impl StartSettings {
             cores: cores.clone(),
             lane_port_base: lane_port_base(values),
             lane_ports_are_given: values.integer(Id::LanePortBase) != 0,
+            lane_ports_are_local: are_lane_ports_local(values),
             databases: values.integer(Id::Databases) as u8,
             rdb_file_name: persistence::file_name(values, Id::Dbfilename),
             append_file_name: persistence::file_name(values, Id::Appendfilename),
@@ -754,6 +760,7 @@ impl StartSettings {
             sentinel: SentinelSettings::of(values),
             directory: values.text(Id::Dir).into(),
             logfile: path(Id::Logfile),
+            defaults: Defaults::of(values),
             daemonize: values.flag(Id::Daemonize),
             pidfile: path(Id::Pidfile),
             origins: values.definitions.origins.clone(),

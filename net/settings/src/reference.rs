@@ -29,7 +29,7 @@ and `g`.
 In Redis's format, `include` takes a path or a pattern (`include /etc/redis/conf.d/*.conf`). Such a file also brings
 two of Redis's defaults with it. Without `bind`, the server listens on every address, and protected mode refuses other
 hosts while no password is set; with `join`, the usual default of `bind` applies instead. Without `maxmemory-policy`,
-the server evicts nothing (`noeviction`). Redis's default save points do not apply.
+the server evicts nothing (`noeviction`). Redis's default save points apply only with `defaults redis`.
 
 A setting that Redis also has keeps Redis's name. The remaining settings of Redis and Valkey are in the table at the end.
 

@@ -475,14 +475,24 @@ impl Settings {
         &self.differing.capped
     }
 
+    /// Whether a file, a variable or an argument gave this setting at the start.
+    pub fn was_given(&self, id: Id) -> bool {
+        self.differing.was_given(id)
+    }
+
+    /// Whether the server was started with a file in Redis's format.
+    pub fn has_redis_file(&self) -> bool {
+        self.differing.has_redis_file
+    }
+
     /// Whether `layout` was given at the start.
     pub fn was_layout_given(&self) -> bool {
-        self.differing.has_layout
+        self.was_given(Id::Layout)
     }
 
     /// Whether `copies` was given at the start.
     pub fn was_copies_given(&self) -> bool {
-        self.differing.has_copies
+        self.was_given(Id::Copies)
     }
 
     /// Makes CONFIG show the layout that the cluster has.

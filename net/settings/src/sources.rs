@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use crate::cold::TestValues;
 use crate::conf::{self, INCLUDE};
+use crate::defaults::{ALL_ADDRESSES, Defaults};
 use crate::definitions::{Definitions, is_definition};
 use crate::file::{self, Entry};
 use crate::kind::Invalid;
@@ -44,6 +45,13 @@ pub enum Origin {
     File { path: String, line: usize },
     Variable(String),
     Argument(String),
+}
+
+impl Origin {
+    /// Whether nobody gave the value: it is a default of a file's format or of the setting `defaults`.
+    fn is_presumed(&self) -> bool {
+        matches!(self, Self::File { line: 0, .. })
+    }
 }
 
 impl fmt::Display for Origin {
@@ -118,7 +126,9 @@ impl Sources {
             row_named(&entry.name).is_some_and(|row| row.position == Id::Replicaof as usize)
         };
         let primary_origin = entries.iter().rfind(names_primary).map(|entry| entry.origin.clone());
-        let differing = apply(entries.clone(), values, machine)?;
+        let selected = Defaults::selected_by(&entries, machine)?.entries();
+        let mut differing = apply([selected, entries.clone()].concat(), values, machine)?;
+        differing.has_redis_file = entries.iter().any(|entry| entry.origin.is_presumed());
         if let Some(origin) = primary_origin
             && [Id::Replicaof, Id::Join].iter().all(|id| !values.text(*id).is_empty())
         {
@@ -177,17 +187,23 @@ fn is_service_link(text: &str) -> bool {
 /// What messages call standard input.
 const INPUT: &str = "standard input";
 
-/// The settings that were given but do not apply as given.
+/// The settings that were given, and those of them that do not apply as given.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Differing {
     /// Names of settings that have no effect, each once.
     pub without_effect: Vec<String>,
     /// `name value` of each setting that was capped at its maximum.
     pub capped: Vec<String>,
-    /// Whether `layout` was given. The cluster's layout overrides it.
-    pub has_layout: bool,
-    /// Whether `copies` was given. The cluster's value overrides it.
-    pub has_copies: bool,
+    /// The positions of the settings that were given.
+    given: Vec<usize>,
+    /// Whether the settings came from a file in Redis's format.
+    pub has_redis_file: bool,
+}
+
+impl Differing {
+    pub(crate) fn was_given(&self, id: Id) -> bool {
+        self.given.contains(&(id as usize))
+    }
 }
 
 /// Overrides `values` by these entries, in their order. Classes and origins are skipped.
@@ -198,12 +214,11 @@ pub(crate) fn apply(
 ) -> Result<Differing, SourceError> {
     let mut differing = Differing::default();
     let mut without_tls_port = Vec::new();
-    let mut bind_is_given = false;
     for Entry { name, mut text, origin } in entries.into_iter().filter(|it| !is_definition(it)) {
         let Some(row) = row_named(&name) else {
             return Err(SourceError::Unknown { name, origin });
         };
-        let is_presumed = matches!(origin, Origin::File { line: 0, .. });
+        differing.given.extend((!origin.is_presumed()).then_some(row.position));
         if let Some(most) = row.kind.capped(&text) {
             differing.capped.push(format!("{name} {most}"));
             text = most;
@@ -217,9 +232,6 @@ pub(crate) fn apply(
                 .map_err(|invalid| refusal(row, password, origin.clone(), invalid))?;
         }
         values.put(row, &text, machine).map_err(|invalid| refusal(row, text, origin, invalid))?;
-        bind_is_given |= row.position == Id::Bind as usize && !is_presumed;
-        differing.has_layout |= row.position == Id::Layout as usize;
-        differing.has_copies |= row.is(Id::Copies);
         let needs_tls = tls::is_option(row) || row.is(Id::TlsReplication);
         if row.group == Group::Inert && !differing.without_effect.contains(&name) {
             differing.without_effect.push(name);
@@ -230,7 +242,7 @@ pub(crate) fn apply(
     if !tls::is_used(values) {
         differing.without_effect.extend(without_tls_port);
     }
-    if !values.text(Id::Join).is_empty() && !bind_is_given {
+    if !values.text(Id::Join).is_empty() && !differing.was_given(Id::Bind) {
         bind_for_cluster(values, machine);
     }
     Ok(differing)
@@ -258,7 +270,7 @@ fn bind_for_cluster(values: &mut Values, machine: &Machine) {
     let row = &ROWS[Id::Bind as usize];
     let has_password =
         [Id::Requirepass, Id::ClusterPassword].iter().any(|id| !values.text(*id).is_empty());
-    let text = if has_password { "* -::*".to_owned() } else { row.default.text(machine) };
+    let text = if has_password { ALL_ADDRESSES.to_owned() } else { row.default.text(machine) };
     values.put(row, &text, machine).expect("addresses, held by a test");
 }
 

@@ -4,6 +4,7 @@
 
 use ringlane_store::Policy;
 
+use crate::defaults::Defaults;
 use crate::inert::INERT;
 use crate::kind::{AUTO, Kind};
 
@@ -337,7 +338,7 @@ settings! {
         OfMachine { value: |machine| machine.share(MEMORY_SHARE).to_string(), words: "80% of the memory of the host or the control group" },
         "Limits the resident memory of the process, which evicts keys to stay within it. In a cluster it covers all the replicas on the node. 0 means no limit";
     MaxmemoryPolicy "maxmemory-policy" Memory Live Choice(|| Policy::ALL.iter().map(|policy| policy.name()).collect()), Fixed("adaptive"),
-        "Selects which keys are evicted when `maxmemory` is reached. `noeviction` refuses writes instead, and is the default with a configuration file in Redis's format. Symfony's tag-aware cache needs `noeviction` or a volatile policy such as `volatile-lru`";
+        "Selects which keys are evicted when `maxmemory` is reached. `noeviction` refuses writes instead, and is the default with `defaults redis` or a configuration file in Redis's format. Symfony's tag-aware cache needs `noeviction` or a volatile policy such as `volatile-lru`";
     EvictBySize "evict-by-size" Memory Live Flag, Fixed("yes"),
         "Makes the policy `adaptive` evict large keys sooner than small ones that are used as often, which saves misses. Set `no` if a miss costs in proportion to its size, as when bandwidth is the limit";
     MaxmemoryClients "maxmemory-clients" Memory Live MemoryOrShare, Fixed("0"),
@@ -544,6 +545,8 @@ settings! {
     AlertWebhook "alert-webhook" Alerts Live WebPage, Fixed(""),
         "Sets the URL, as http://host:port/path or with https://, that is notified in Alertmanager's format when an alert fires or resolves. If it is empty, no notification is sent";
 
+    Defaults "defaults" Process Load Choice(|| Defaults::ALL.map(Defaults::name).into()), Fixed("ringlane"),
+        "Selects the defaults of the settings that are not given. With `redis`, they are `maxmemory-policy noeviction` and `save 3600 1 300 100 60 10000`, and the server refuses to start if it has save points or a journal but cannot write to `dir`. `redis-image` adds `bind * -::*` and `protected-mode no`, so that other hosts need no password, as with Redis's container image. Its lane ports listen only on loopback, and `advertise auto` acts as `off`, unless `join`, `lane-port-base` or `tls-lane-port-base` is set";
     Daemonize "daemonize" Process Start Flag, Fixed("no"),
         "Runs the server in the background. The command returns once all ports are open, or prints why the server could not start. It has no effect under systemd with Type=notify";
     Pidfile "pidfile" Process Start Text, Fixed(""),

@@ -3,6 +3,7 @@
 
 use toml_edit::{Document, DocumentMut, Item};
 
+use crate::defaults::Defaults;
 use crate::file::{Entry, Part, RewriteError};
 use crate::kind::{Kind, Value};
 use crate::section;
@@ -69,7 +70,7 @@ pub(crate) fn rewritten(
     let mut document: DocumentMut = text
         .parse()
         .map_err(|error: toml_edit::TomlError| RewriteError::Failed(error.message().to_owned()))?;
-    let defaults = Values::defaults(machine);
+    let defaults = Defaults::of(values).values(machine);
     for row in all_rows().filter(|row| part.has(row)) {
         let now = values.of_row(row);
         let default = defaults.of_row(row);
