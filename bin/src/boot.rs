@@ -46,7 +46,6 @@ pub fn serve(
     let origins = Origins::new(start.origins)?;
     log_ineffective_settings(settings);
     limits::check_machine(settings)?;
-    notices::log_retention(settings, is_called_redis);
     lane_count::warn_if_too_many(settings);
     limits::raise(settings, start.lanes)?;
     // Before any thread starts, since threads inherit what is blocked.
@@ -94,7 +93,7 @@ pub fn serve(
     };
     signal_handler.start().map_err(|error| format!("cannot start the signal thread: {error}"))?;
     let loaded = load_and_announce(&server, node.as_deref(), settings, || {
-        announce(&server, &http, settings);
+        announce(&server, &http, settings, is_called_redis);
         if let Some(Err(error)) = background.map(Background::ready) {
             tracing::warn!(%error, "could not detach from the command that started the server");
         }
@@ -222,7 +221,7 @@ fn panics_end_the_process() {
 }
 
 /// Reports that all ports are open: in the log, on standard output, and to systemd.
-fn announce(server: &Server, http: &Http, settings: &Settings) {
+fn announce(server: &Server, http: &Http, settings: &Settings, is_called_redis: bool) {
     let socket = server.unix_socket().map(|path| path.display().to_string());
     let tls_addresses = server.tls_addresses().iter().map(|address| format!("{address} (TLS)"));
     let addresses = server.addresses().iter().map(ToString::to_string).chain(tls_addresses);
@@ -243,6 +242,7 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
         policy = settings.live().policy.name(),
         "Ready to accept connections on {addresses}"
     );
+    notices::log_retention(settings, is_called_redis);
     notices::log_reach(server, settings);
     let http = http.addresses().first();
     if let Some(address) = http {

@@ -88,6 +88,14 @@ pub fn read(matches: &ArgMatches) -> Result<Cli, String> {
     if let Some(path) = matches.get_one::<PathBuf>("socket") {
         server.endpoint = Endpoint::Unix(path.clone());
     }
+    // In `redis://word@host`, redis-cli takes the word for the password.
+    let has_one_word = matches.get_one::<String>("uri").is_some_and(|url| !url.contains(":@"));
+    if let Some(login) = server.login.as_mut().filter(|it| it.password.is_empty())
+        && has_one_word
+        && !is_given("user")
+    {
+        login.password = login.user.take().unwrap_or_default();
+    }
     let shows_password = is_given("pass")
         || (is_given("uri")
             && server.login.as_ref().is_some_and(|it| it.password != password.as_bytes()));

@@ -139,7 +139,7 @@ impl Session {
         let is_accepted = matches!(reply, Value::Array(_) | Value::Push(_));
         let further_replies = match &name[..] {
             b"subscribe" | b"psubscribe" | b"ssubscribe" if is_accepted => {
-                if self.form == Form::Quoted {
+                if self.form == Form::Quoted && io::stdout().is_terminal() {
                     print(b"Reading messages... (press Ctrl-C to quit)\n")?;
                 }
                 usize::MAX
