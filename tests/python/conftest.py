@@ -10,6 +10,8 @@ from support.persistence import Instance
 from support.replica import CLUSTERS, serve
 
 GIVEN_BACKEND = os.environ.get("RINGLANE_IO")
+# With this variable, which Podman and LXC set, the log and `doctor` would warn about every server on loopback.
+os.environ.pop("container", None)
 
 
 def backend_of(path):

@@ -158,4 +158,11 @@ mod tests {
         let built_in: BTreeSet<String> = FILES.iter().map(|file| file.name.to_owned()).collect();
         assert_eq!(names, built_in);
     }
+
+    #[test]
+    fn every_setting_has_its_description() {
+        assert_eq!(serve(MEANINGS_NAME, &HeaderMap::new()).status(), StatusCode::OK);
+        let meanings: BTreeMap<String, String> = serde_json::from_str(&MEANINGS).unwrap();
+        assert!(all_rows().flat_map(names_of).all(|name| !meanings[name].is_empty()));
+    }
 }

@@ -88,6 +88,8 @@ test('every number is that of INFO, under load and after it', async () => {
         within(name, lane[name], Number(earlier.lanes[index][name]), Number(later.lanes[index][name]))
       }
     }
+    const shares = await page.locator('#lanes .bar .fill').evaluateAll(fills => fills.map(fill => parseFloat(fill.style.width)))
+    assert.equal(Math.round(shares[0] + shares[1]), 100, 'the bars are shares of all commands')
     // These values are derived, so they are not fields of INFO.
     const { hit_ratio: ratio, latency_p50_us: p50, latency_p95_us: p95, latency_p99_us: p99 } = shown.fields
     assert.ok(ratio > 0.2 && ratio <= 1, `${ratio}`)
@@ -217,6 +219,7 @@ test('it writes only when asked to', async () => {
     await page.evaluate(() => { location.hash = 'settings' })
     await page.getByLabel('Filter settings').fill('slowlog-max-len')
     await page.locator('tr.open', { hasText: 'slowlog-max-len' }).click()
+    assert.match(await page.locator('tr.open', { hasText: 'slowlog-max-len' }).locator('.hint').innerText(), /slow log/)
     await page.getByLabel('New value').fill('77')
     await page.getByRole('button', { name: 'Apply' }).click()
     await page.locator('tr.open', { hasText: '77' }).waitFor()
