@@ -28,7 +28,7 @@ export class Lanes {
     this.table = new Table('Lanes', [
       { title: 'Lane', show: lane => lane.name, order: lane => Number(lane.name), field: 'name', value: lane => lane.name },
       {
-        title: 'Share of commands',
+        title: 'Share',
         show: lane => {
           const share = Number(lane.ops_per_sec) / this.total
           return bar(share, `${percent(share)} of all commands`)

@@ -11,7 +11,7 @@ import pymemcache
 import pytest
 import redis
 
-from support.server import PATIENCE_SECONDS, ROOT, Server
+from support.server import BINARY, PATIENCE_SECONDS, ROOT, Server
 
 
 def blocks(page):
@@ -33,12 +33,14 @@ def server():
 def test_the_pages_have_their_examples():
     assert [kind for kind, _ in README] == ["sh", "python"]
     assert [kind for kind, _ in CACHING if kind != "sh"] == ["python", "js"] * 9
-    assert [kind for kind, _ in CLIENTS] == ["sh", "python", "js", "python", "python", "python"]
+    assert [kind for kind, _ in CLIENTS] == ["sh", "sh", "python", "js", "python", "python", "python"]
 
 
 def run(server, kind, text, tmp_path):
     """Runs an example, and returns what it prints."""
     text = text.replace("6379", str(server.port)).replace("7379", str(server.lane_ports[0]))
+    if kind == "sh":
+        text = f'ringlane() {{ RINGLANE_PORT={server.port} "{BINARY}" "$@"; }}\n{text}'
     command = {"sh": ["bash", "-euo", "pipefail"], "python": [sys.executable], "js": ["node"]}[kind]
     # Node looks for packages beside the file.
     directory = ROOT / "tests/clients/node" if kind == "js" else tmp_path
