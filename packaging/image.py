@@ -1,9 +1,10 @@
-"""Writes the container image as a file for `docker load`, `podman load` or `ctr images import`, without a daemon.
+"""Writes a container image as a file for `docker load`, `podman load` or `ctr images import`, without a daemon.
 
-    image.py ROOT FILE VERSION ARCHITECTURE
+    image.py STAGE ROOT FILE VERSION ARCHITECTURE
 
-ROOT is the image's file system. The rest of the image (entry point, user, health check) is read from the last
-stage of the Dockerfile beside this file. The same input gives the same bytes; SOURCE_DATE_EPOCH is the time of all files.
+ROOT is the image's file system. The rest of the image (entry point, user, health check) is read from STAGE
+of the Dockerfile beside this file, which is `standard` or `redis`. The same input gives the same bytes;
+SOURCE_DATE_EPOCH is the time of all files.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ from typing import Any
 
 OCI = "application/vnd.oci.image"
 NANOSECONDS = 1_000_000_000
+# What follows the version in the tag of each stage.
+TAG_SUFFIXES = {"standard": "", "redis": "-redis"}
 
 
 def epoch() -> int:
@@ -48,11 +51,11 @@ def seconds(text: str) -> int:
     return int(text.removesuffix("s")) * NANOSECONDS
 
 
-def settings_of(dockerfile: str) -> dict[str, Any]:
-    """The last stage's lines, as the image's configuration has them."""
+def settings_of(dockerfile: str, stage: str) -> dict[str, Any]:
+    """The lines of a stage, as the image's configuration has them."""
     config: dict[str, Any] = {"Env": []}
-    stage = dockerfile.rsplit("\nFROM ", 1)[1].splitlines()[1:]
-    for line in stage:
+    lines = dockerfile.split(f"\nFROM scratch AS {stage}\n")[1].split("\nFROM ")[0].splitlines()
+    for line in lines:
         word, _, rest = line.partition(" ")
         match word:
             case "ENV":
@@ -63,6 +66,10 @@ def settings_of(dockerfile: str) -> dict[str, Any]:
                 config["WorkingDir"] = rest
             case "EXPOSE":
                 config["ExposedPorts"] = {f"{port}/tcp": {} for port in rest.split()}
+            case "VOLUME":
+                config["Volumes"] = {path: {} for path in rest.split()}
+            case "CMD":
+                config["Cmd"] = json.loads(rest)
             case "ENTRYPOINT":
                 config["Entrypoint"] = json.loads(rest)
             case "HEALTHCHECK":
@@ -74,7 +81,7 @@ def settings_of(dockerfile: str) -> dict[str, Any]:
                     "Timeout": seconds(times["timeout"]),
                     "StartPeriod": seconds(times["start-period"]),
                 }
-            case "COPY" | "":
+            case "COPY" | "#" | "":
                 pass
             case _:
                 raise SystemExit(f"image.py does not support this Dockerfile line: {line}")
@@ -104,15 +111,16 @@ def path_of(descriptor: dict[str, Any]) -> str:
     return "blobs/" + digest.replace(":", "/")
 
 
-def write(root: pathlib.Path, file: pathlib.Path, version: str, architecture: str) -> None:
+def write(stage: str, root: pathlib.Path, file: pathlib.Path, version: str, architecture: str) -> None:
     dockerfile = pathlib.Path(__file__).with_name("Dockerfile").read_text()
+    tag = version + TAG_SUFFIXES[stage]
     layer = layer_of(root)
     created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(epoch()))
     config = {
         "created": created,
         "architecture": architecture,
         "os": "linux",
-        "config": settings_of(dockerfile) | {"Labels": {"org.opencontainers.image.version": version}},
+        "config": settings_of(dockerfile, stage) | {"Labels": {"org.opencontainers.image.version": version}},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
         "history": [{"created": created, "created_by": "packaging/image.py"}],
     }
@@ -129,15 +137,15 @@ def write(root: pathlib.Path, file: pathlib.Path, version: str, architecture: st
         }
         of_image = layout.add_blob("manifest.v1+json", json.dumps(manifest).encode())
         of_image["annotations"] = {
-            "io.containerd.image.name": f"docker.io/library/ringlane:{version}",
-            "org.opencontainers.image.ref.name": version,
+            "io.containerd.image.name": f"docker.io/library/ringlane:{tag}",
+            "org.opencontainers.image.ref.name": tag,
         }
         index = {"schemaVersion": 2, "mediaType": f"{OCI}.index.v1+json", "manifests": [of_image]}
         layout.add("index.json", json.dumps(index).encode())
         # For Docker before version 25.
-        old = {"Config": path_of(described), "RepoTags": [f"ringlane:{version}"], "Layers": [path_of(packed)]}
+        old = {"Config": path_of(described), "RepoTags": [f"ringlane:{tag}"], "Layers": [path_of(packed)]}
         layout.add("manifest.json", json.dumps([old]).encode())
 
 
 if __name__ == "__main__":
-    write(pathlib.Path(sys.argv[1]), pathlib.Path(sys.argv[2]), sys.argv[3], sys.argv[4])
+    write(sys.argv[1], pathlib.Path(sys.argv[2]), pathlib.Path(sys.argv[3]), sys.argv[4], sys.argv[5])

@@ -33,6 +33,12 @@ def image(podman: Podman) -> str:
 
 
 @pytest.fixture(scope="session")
+def redis_image(podman: Podman) -> str:
+    (file,) = PACKAGES.glob("ringlane-*-redis-*.tar")
+    return podman.load(file)
+
+
+@pytest.fixture(scope="session")
 def helm(tmp_path_factory: pytest.TempPathFactory) -> Helm:
     """Helm without a cluster."""
     if not shutil.which("helm"):

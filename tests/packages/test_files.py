@@ -34,7 +34,7 @@ def test_the_checksums_are_right() -> None:
         ["sha256sum", "--check", "SHA256SUMS"], cwd=PACKAGES, capture_output=True, text=True
     )
     assert said.returncode == 0, said.stderr
-    assert said.stdout.count(": OK") == 4
+    assert said.stdout.count(": OK") == 5
 
 
 def test_the_tarball_serves_where_there_is_only_a_c_library(
@@ -117,6 +117,8 @@ def test_the_image_is_small_and_runs_as_containers_do(image: str, podman: Podman
     with podman.start(network, "cache", "--env=RINGLANE_REQUIREPASS=secret", image) as container:
         until(lambda: podman.succeeds(container, "ringlane", "ping", "--ready"))
         assert podman.succeeds(container, *health_check(file))
+        for client in ("redis-cli", "valkey-cli"):
+            assert podman("exec", "--env=REDISCLI_AUTH=secret", container, client, "ping") == "PONG\n"
         # It runs as PID 1 of its container, unprivileged, under the seccomp filter.
         process = podman("inspect", "--format={{.State.Pid}}", container).strip()
         status = dict(
@@ -137,30 +139,43 @@ def test_the_image_is_small_and_runs_as_containers_do(image: str, podman: Podman
         podman.stop(container)
 
 
-def test_the_dockerfile_makes_the_same_image(
-    unpacked: pathlib.Path, image: str, podman: Podman, tmp_path: pathlib.Path
+def test_the_second_image_behaves_as_that_of_redis(
+    redis_image: str, podman: Podman, network: Network, tmp_path: pathlib.Path
+) -> None:
+    (file,) = PACKAGES.glob("ringlane-*-redis-*.tar")
+    assert file.stat().st_size <= IMAGE_BYTES_MAX
+    assert redis_image.endswith("-redis")
+    options = [f"--volume={tmp_path}:/data", redis_image, "--maxmemory", "100mb"]
+    for starts in ("1", "2"):
+        with podman.start(network, "cache", *options) as container:
+            until(lambda it=container: podman.succeeds(it, "sh", "-c", "redis-cli ping | grep PONG"))
+            assert "\nUid:\t999\t999\t999\t999\n" in podman("exec", container, "cat", "/proc/1/status")
+            assert network.redis("cache", "-h", network.hosts["cache"], "incr", "starts") == starts
+            assert network.redis("cache", "config", "get", "maxmemory-policy").endswith("noeviction")
+            podman.stop(container)
+    assert (tmp_path / "dump.rdb").stat().st_uid == 999
+
+
+def test_the_dockerfile_makes_the_same_images(
+    unpacked: pathlib.Path, image: str, redis_image: str, podman: Podman, tmp_path: pathlib.Path
 ) -> None:
     # The first stage runs here, except for the steps that compile the server.
     file = ROOT / "packaging/Dockerfile"
     (tmp_path / "target/release").mkdir(parents=True)
     (tmp_path / "target/release/ringlane").symlink_to(unpacked / "bin/ringlane")
     (tmp_path / "packaging").symlink_to(ROOT / "packaging")
-    last_step = re.findall(r"^RUN (.*)$", file.read_text(), re.M)[-1]
-    run("env", "-C", tmp_path, "sh", "-c", last_step.replace(" /root-of-image", " root-of-image"))
+    for step in re.findall(r"^RUN (.* /root-of-.*)$", file.read_text(), re.M):
+        run("env", "-C", tmp_path, "sh", "-c", step.replace(" /root-of-", " root-of-"))
     notices = (tmp_path / "root-of-image/usr/share/doc/ringlane/THIRD-PARTY-NOTICES").read_text()
     # The packaged server may also contain the runtime library of its linker, whose notices come last.
     assert len(notices) > 100_000 and (unpacked / "THIRD-PARTY-NOTICES").read_text().startswith(notices)
-    podman(
-        "build",
-        "--isolation=chroot",
-        f"--build-context=build={tmp_path}",
-        f"--file={file}",
-        "--tag=built",
-        tmp_path,
-    )
+    build = ["build", "--isolation=chroot", f"--build-context=build={tmp_path}", f"--file={file}"]
+    podman(*build, "--tag=built", tmp_path)
+    podman(*build, "--tag=built-redis", "--target=redis", tmp_path)
 
     def settings(name: str) -> dict[str, object]:
         (inspected,) = json.loads(podman("image", "inspect", name))
         return {key: value for key, value in inspected["Config"].items() if key != "Labels"}
 
     assert settings("built") == settings(image)
+    assert settings("built-redis") == settings(redis_image)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import io
 import json
 import pathlib
@@ -64,21 +65,21 @@ def linked() -> set[str]:
     return crates("normal,no-proc-macro")
 
 
-@pytest.fixture(scope="module")
-def image_files() -> dict[str, bytes]:
-    outer = files_of(package("ringlane-*-image-*.tar").read_bytes())
+@functools.cache
+def files_of_image(kind: str) -> dict[str, bytes]:
+    outer = files_of(package(f"ringlane-*-{kind}-*.tar").read_bytes())
     (layer,) = json.loads(outer["manifest.json"])[0]["Layers"]
     return files_of(outer[layer])
 
 
-@pytest.fixture(scope="module", params=["tarball", "debian", "image", "chart"])
+@pytest.fixture(scope="module", params=["tarball", "debian", "image", "redis", "chart"])
 def licences(request: pytest.FixtureRequest) -> str:
     """Ringlane's own licence and the notices, as one of the packages has them."""
     if request.param == "debian":
         archive = subprocess.check_output(["dpkg-deb", "--fsys-tarfile", package("ringlane_*.deb")])
         return files_of(archive)["./usr/share/doc/ringlane/copyright"].decode()
-    if request.param == "image":
-        files, directory = request.getfixturevalue("image_files"), "usr/share/doc/ringlane"
+    if request.param in ("image", "redis"):
+        files, directory = files_of_image(request.param), "usr/share/doc/ringlane"
     elif request.param == "chart":
         files, directory = files_of(package("ringlane-*.tgz").read_bytes()), "ringlane"
     else:
@@ -106,8 +107,10 @@ def test_no_other_build_dependency_brings_sources() -> None:
     assert {name for name in names if name.endswith("-src")} == {"lua-src", "luajit-src"}
 
 
-def test_the_image_has_the_licences_of_its_debian_files(image_files: dict[str, bytes]) -> None:
-    owners = {"ca-certificates", "libc6"}
+@pytest.mark.parametrize(("kind", "programs"), [("image", []), ("redis", ["busybox"])])
+def test_an_image_has_the_licences_of_its_debian_files(kind: str, programs: list[str]) -> None:
+    image_files = files_of_image(kind)
+    owners = {"ca-certificates", "libc6", *programs}
     if any("libgcc_s" in name for name in image_files):
         owners.add("libgcc-s1")
     for owner in owners:
