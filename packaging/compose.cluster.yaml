@@ -1,6 +1,7 @@
 # This file runs a three-node cluster on one host, for trying it out. In production, run one node on each host.
-#   export RINGLANE_CLUSTER_PASSWORD=$(openssl rand -hex 24)
-#   RINGLANE_REQUIREPASS=secret docker compose -f packaging/compose.cluster.yaml up
+# Write RINGLANE_REQUIREPASS and RINGLANE_CLUSTER_PASSWORD to packaging/.env, as docs/install.md#use-the-compose-files
+# shows, or export them. Then run:
+#   docker compose -f packaging/compose.cluster.yaml up
 # Add RINGLANE_LAYOUT=single for one primary with two replicas.
 name: ringlane-cluster
 
@@ -32,9 +33,12 @@ x-environment: &environment
   RINGLANE_LAYOUT: ${RINGLANE_LAYOUT:-spread}
   # Without this setting, each node starts a lane for every CPU of the host.
   RINGLANE_LANES: "2"
-  # The journal keeps the data when all nodes stop.
+  # The journal keeps the data when all nodes stop. A node refuses to start if it cannot write to /data.
   RINGLANE_APPENDONLY: "yes"
-  RINGLANE_REQUIREPASS: ${RINGLANE_REQUIREPASS:?set it to the password that clients send}
+  # The variable may be missing, so that `ps`, `logs` and `down` work in any shell. Protected mode then refuses all
+  # clients outside the container, and the log says so. Without either password, a node does not start.
+  RINGLANE_REQUIREPASS: ${RINGLANE_REQUIREPASS:-}
+  RINGLANE_PROTECTED_MODE: "yes"
   # The nodes authenticate each other with this password. Without it they use the clients' password.
   RINGLANE_CLUSTER_PASSWORD: ${RINGLANE_CLUSTER_PASSWORD:-}
 
@@ -43,15 +47,18 @@ services:
     <<: *node
     # Other nodes and cluster clients reach the node by this name.
     environment: {<<: *environment, RINGLANE_ANNOUNCE_HOST: cache1}
-    ports: [127.0.0.1:6379:6379]
+    # These are the main port and the console.
+    ports: [127.0.0.1:6379:6379, 127.0.0.1:8379:8379]
     volumes: [node1:/data]
   cache2:
     <<: *node
     environment: {<<: *environment, RINGLANE_ANNOUNCE_HOST: cache2}
+    ports: [127.0.0.1:6380:6379, 127.0.0.1:8380:8379]
     volumes: [node2:/data]
   cache3:
     <<: *node
     environment: {<<: *environment, RINGLANE_ANNOUNCE_HOST: cache3}
+    ports: [127.0.0.1:6381:6379, 127.0.0.1:8381:8379]
     volumes: [node3:/data]
 
 volumes:

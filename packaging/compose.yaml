@@ -1,5 +1,6 @@
 # This file runs a single server:
 #   RINGLANE_REQUIREPASS=secret docker compose -f packaging/compose.yaml up
+# The password can also be in packaging/.env; see docs/install.md#use-the-compose-files.
 name: ringlane
 
 services:
@@ -10,7 +11,13 @@ services:
       dockerfile: packaging/Dockerfile
       args: [SOURCE_COMMIT]
     environment:
-      RINGLANE_REQUIREPASS: ${RINGLANE_REQUIREPASS:?set it to the password that clients send}
+      # The variable may be missing, so that `ps`, `logs` and `down` work in any shell. Protected mode then refuses all
+      # clients outside the container, and the log says so.
+      RINGLANE_REQUIREPASS: ${RINGLANE_REQUIREPASS:-}
+      RINGLANE_PROTECTED_MODE: "yes"
+      # Refuse to start if /data cannot be written. Unlike Redis, evict keys when the cache is full.
+      RINGLANE_DEFAULTS: redis
+      RINGLANE_MAXMEMORY_POLICY: adaptive
       # Save a snapshot periodically and at shutdown. RINGLANE_APPENDONLY: "yes" also keeps the writes in between.
       RINGLANE_SAVE: "3600 1 300 100 60 10000"
     volumes: [data:/data]
