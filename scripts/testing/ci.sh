@@ -97,10 +97,11 @@ stage_libraries() {
 stage_lint() {
     need shellcheck:shellcheck
     from_pypi lint ruff==0.17.7 mypy==2.5.0 && from_npm tests/clients/node || return 1
-    local python=(tests/{hosts,libraries,packages,python,upgrade} clients/python packaging perf/{programs,publish}) bin=$tools/lint/bin
+    local python=(tests/{containers,hosts,libraries,packages,python,upgrade} clients/python packaging perf/{programs,publish}) bin=$tools/lint/bin
     shellcheck --external-sources --check-sourced --source-path=scripts --severity=warning \
         .ci/run scripts/{chaos,cluster,package,release,run,soak,test,testing/rust{c,doc}} \
-        perf/{applications,headline,http,instructions,scaling} packaging/root packaging/debian/p* tests/hosts/programs/agent &&
+        perf/{applications,headline,http,instructions,scaling} packaging/{root,redis-root,docker-entrypoint.sh,debian/p*} \
+        tests/containers/with-docker tests/hosts/programs/agent &&
         "$bin/ruff" check "${python[@]}" &&
         "$bin/ruff" format --check "${python[@]}" &&
         "$bin/mypy" --strict --cache-dir "$target/mypy" packaging perf/publish &&
