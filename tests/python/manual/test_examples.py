@@ -40,6 +40,7 @@ def run(server, kind, text, tmp_path):
     """Runs an example, and returns what it prints."""
     text = text.replace("6379", str(server.port)).replace("7379", str(server.lane_ports[0]))
     if kind == "sh":
+        text = text.replace("target/release/", "")
         text = f'ringlane() {{ RINGLANE_PORT={server.port} "{BINARY}" "$@"; }}\n{text}'
     command = {"sh": ["bash", "-euo", "pipefail"], "python": [sys.executable], "js": ["node"]}[kind]
     # Node looks for packages beside the file.

@@ -45,7 +45,7 @@ pub fn put_reply(
             packet.put_status(Status::Exists, out);
         }
         (_, Outcome::NotStored | Outcome::OutOfMemory | Outcome::Failed) => {
-            packet.put_status(Status::NotStored, out)
+            packet.put_status(Status::NotStored, out);
         }
         (_, Outcome::NotANumber) => packet.put_status(Status::NotANumber, out),
     }

@@ -159,7 +159,7 @@ impl LaneState {
             (self.lane, self.shared.lanes(), Arc::clone(&self.cluster.owners));
         let owner_of = |key: &[u8]| local_or(owners.lane_of(Slot::of(key)), lanes, here);
         self.with_pubsub(|pubsub, mailer, sink| {
-            pubsub.notify(notices, classes, owner_of, mailer, sink)
+            pubsub.notify(notices, classes, owner_of, mailer, sink);
         });
         for published in self.tasks.scripts.take_published() {
             self.publish_for_script(published);
