@@ -115,7 +115,7 @@ pub enum StartError {
     Disk(DiskError),
     /// The node port would be open to other machines without a password.
     #[error(
-        "a cluster on several machines needs a password: set requirepass or cluster-password, or \
+        "a cluster on several machines needs a password: set requirepass or cluster-password (in a container, RINGLANE_REQUIREPASS or RINGLANE_CLUSTER_PASSWORD), or \
          set bind to a loopback address instead of listening on {0}"
     )]
     NoPassword(SocketAddr),

@@ -641,6 +641,12 @@ impl CommandSpec {
         self.keys == Keys::Pairs && self.key_flags == ["OW update"]
     }
 
+    /// Whether the command can run key by key, so that its keys may be in several slots.
+    pub fn is_divisible(&self) -> bool {
+        self.overwrites_pairs()
+            || (self.keys == Keys::All && matches!(self.merge, Merge::Ordered | Merge::Sum))
+    }
+
     /// Calls `visit` with each key and its database. The key of MOVE is visited in both databases. Does nothing for
     /// commands that do not run on a store.
     pub fn visit_keys(

@@ -84,7 +84,7 @@ fn writes_report_their_outcome() {
                 "MC.COUNT k D2J3N9c => +n3c7|",
                 packet(0x05).value(&counter).cas(7).response(0),
             ),
-            (keyed(0x16).extras(&existing), "MC.COUNT k D2J3dc => +n3c7|", vec![]),
+            (keyed(0x16).extras(&existing), "MC.COUNT k D2J3cd => +n3c7|", vec![]),
             (packet(0x08), "FLUSHDB => +OK|", packet(0x08).response(0)),
         ],
     );

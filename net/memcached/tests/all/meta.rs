@@ -30,9 +30,9 @@ fn writes_report_their_outcome() {
     Setup::open().check_rows(&[
         ("ms k 1 c|v|", "MC.STORE k v c => +c1024000003072|", "HD c7|"),
         ("ms k 1 T9 F5 c|v|", "MC.STORE k v T9F5c => +c7|", "HD c7|"),
-        ("ms k 1 ME k|v|", "MC.STORE k v E => +S|", "NS kk|"),
-        ("ms k 1 MA N9 s|v|", "MC.STORE k v N9sAL16 => +s4|", "HD s4|"),
-        ("ms k 1 C7 I|v|", "MC.STORE k v IC7 => +E|", "EX|"),
+        ("ms k 1 ME k|v|", "MC.STORE k v Eo => +S|", "NS kk|"),
+        ("ms k 1 MA N9 s|v|", "MC.STORE k v N9sAL16o => +s4|", "HD s4|"),
+        ("ms k 1 C7 I|v|", "MC.STORE k v IC7o => +E|", "EX|"),
         ("md k T9 Oa|", "DEL k => :0|", "NF Oa|"),
         ("md k C7|", "MC.STORE k  C7K => +E|", "EX|"),
         ("md k I T9|md k x|", "MC.STORE k  IT9K => +OK|; MC.STORE k  xK => +OK|", "HD|HD|"),
@@ -46,7 +46,7 @@ fn quiet_requests_get_only_what_is_unexpected() {
     Setup::open().check_rows(&[
         ("mg a v q|mg b v q|mn|", "MC.GET a wm => $-1|; MC.GET b wm => $1|v|", "VA 1|v|MN|"),
         ("ms k 1 q|v|md k q|", "MC.STORE k v => +OK|; DEL k => :1|", ""),
-        ("ms k 1 q MR|v|", "MC.STORE k v X => +S|", "NS|"),
+        ("ms k 1 q MR|v|", "MC.STORE k v Xo => +S|", "NS|"),
         ("ms k 1 q|v|", "MC.STORE k v => -OOM|", "SERVER_ERROR out of memory storing object|"),
         ("ms k 1 q Oa|vxxmn|", "MC.STORE k v Q => +S|", "CLIENT_ERROR bad data chunk|MN|"),
     ]);

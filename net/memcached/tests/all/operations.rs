@@ -63,7 +63,7 @@ fn a_listing_follows_the_cursor_and_holds_back_later_requests() {
 fn a_listing_leaves_out_what_is_no_item_and_stops_at_its_limit() {
     let long = format!("p:{}", "k".repeat(KEY_BYTES_MAX + 1));
     let script = format!(
-        "SCAN 0 MATCH \\\\p\\\\:* COUNT 256 TYPE string => \
+        "SCAN 0 MATCH \\p\\:* COUNT 256 TYPE string => \
          *2|$1|7|*5|$2|p:|${}|{long}|$5|p:a b|$3|p:a|$3|p:b|; \
          MC.GET p:b cthnusm => +s4|; MC.GET p:a cthnusm => +s1|",
         long.len()

@@ -17,7 +17,6 @@ use crate::clients::connection::Connection;
 use crate::execute::call::{Call, Target};
 use crate::execute::web_guard::is_web_request;
 use crate::lane::state::LaneState;
-use crate::multi::split::is_divisible;
 use crate::nodes::reads::outage::Stage;
 use crate::nodes::state::Nodes;
 use crate::shared::redirect;
@@ -144,7 +143,7 @@ impl LaneState {
         let at_lane_port = connection.session.port_kind == PortKind::Lane;
         let in_transaction = connection.transaction.is_some();
         let is_batch =
-            in_transaction && connection.session.watched.is_empty() && is_divisible(spec);
+            in_transaction && connection.session.watched.is_empty() && spec.is_divisible();
         if self.cluster.is_spread {
             if awaits_upgrade(self.cluster.nodes.as_deref(), spec) {
                 return Some(NOT_UPGRADED);

@@ -55,7 +55,7 @@ use crate::metrics::stats::LaneStats;
 use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::slot_access::LaneSlotAccess;
-use crate::multi::split::SplitTransactions;
+use crate::multi::split::progress::SplitTransactions;
 use crate::nodes::reads::ReplicaReads;
 use crate::nodes::replication::log_bytes_max;
 use crate::nodes::role::Role;

@@ -10,8 +10,8 @@ use ringlane_metrics::report::{Activity, SliceCounts};
 use ringlane_metrics::slot_costs::SlotSampler;
 use ringlane_metrics::slowlog::SlowLog;
 
-use crate::shared::layout_refusals::is_layout_refusal;
-
+/// Every error that the layout `single` would have avoided has this text.
+const LAYOUT_REMEDY: &[u8] = b"`ringlane cluster layout single`";
 /// Only so much of an error is looked at, because a script's may have any length.
 const ERROR_BYTES_MAX: usize = 1024;
 
@@ -276,7 +276,7 @@ impl LaneStats {
         self.errors += 1;
         self.error_codes.note(reply);
         let start = &reply[..reply.len().min(ERROR_BYTES_MAX)];
-        if is_layout_refusal(start) {
+        if start.windows(LAYOUT_REMEDY.len()).any(|it| it == LAYOUT_REMEDY) {
             self.layout_refusals.get_or_insert_with(|| (0, start.to_vec())).0 += 1;
         }
     }

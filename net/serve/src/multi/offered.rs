@@ -13,7 +13,6 @@ use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_store::Reads;
 
 use crate::lane::state::LaneState;
-use crate::multi::split;
 use crate::nodes::{wire, work};
 use crate::replies::allowance::UNASKED_BYTES_MAX;
 use crate::replies::deferred::CLIENT_GONE;
@@ -89,11 +88,15 @@ pub fn on_offer(
     let coordinator = state.tasks.coordinators.under_way.get(transaction.coordinator);
     let ticket =
         ReturnTo::Place { connection: coordinator.connection, sequence: coordinator.sequence };
+    let number = transaction.coordinator;
     let offer = match coordinator.split {
-        Some(part) => split::on_offer(state, part, transaction, bytes),
+        Some(part) => state.tasks.split_transactions.on_offer(part, transaction, bytes),
         None => Some((transaction, bytes)),
     };
-    let Some((transaction, bytes)) = offer else { return };
+    let Some((transaction, bytes)) = offer else {
+        state.tasks.coordinators.under_way.remove(number);
+        return;
+    };
     state.tasks.returned_transactions.add(ticket, owner, Box::new(transaction));
     fetch::on_offer(state, ticket, Offer { owner, ticket, bytes });
 }

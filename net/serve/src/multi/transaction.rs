@@ -107,7 +107,7 @@ impl LaneState {
                 // Any other command with keys in several slots has been refused.
                 let slot = Slot::of(&args[index]);
                 transaction.several_slots |= *transaction.slot.get_or_insert(slot) != slot
-                    || (split::is_divisible(spec) && has_several_slots(spec, args));
+                    || (spec.is_divisible() && has_several_slots(spec, args));
             }
             if transaction.bytes() > connection.counted.total() + SMALL_BYTES {
                 self.clients.client_memory.count(connection);

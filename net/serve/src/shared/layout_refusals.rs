@@ -5,15 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlane_base::{LogLimit, Millis};
 
-/// Every error that the layout `single` would have avoided has this text.
-const REMEDY: &[u8] = b"`ringlane cluster layout single`";
 /// The count begins again after this long without a refusal.
 const REMEMBERED_MS: u64 = 60 * 60 * 1000;
-
-/// Whether an error arises only in the layout `spread`.
-pub fn is_layout_refusal(error: &[u8]) -> bool {
-    error.windows(REMEDY.len()).any(|it| it == REMEDY)
-}
 
 #[derive(Default)]
 pub struct LayoutRefusals(Mutex<Recent>);

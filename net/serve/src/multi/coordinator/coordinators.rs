@@ -25,7 +25,7 @@ use ringlane_store::{Detail, Store};
 
 use crate::execute::counted::Counted;
 use crate::multi::coordinator::groups::{Group, group_of};
-use crate::multi::split::PartId;
+use crate::multi::split::progress::PartId;
 use crate::offload::offloads::Offload;
 use crate::offload::scripts::{ScriptOffload, tape_of};
 use crate::wait::choice::{Choice, choose};

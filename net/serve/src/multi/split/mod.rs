@@ -5,106 +5,21 @@
 //! Only one part at a time may wait for room for its long reply (`offered.rs`). It does so on behalf of all others.
 
 mod plan;
+pub mod progress;
 
-use std::collections::VecDeque;
-
-use ringlane_command::{CommandError, CommandSpec, Keys, Merge};
-use ringlane_hooks::threshold::Threshold;
+use ringlane_command::CommandError;
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::parcel::Parcel;
-use ringlane_message::under_way::UnderWay;
 
 use self::plan::Plan;
+use self::progress::{PartId, Room, Split, Stage};
 use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::offered;
 use crate::multi::queue::Transaction;
-use crate::replies::returned::set_depth;
-
-/// So many parts of a transaction are at their owners at once. The others wait here.
-const SENT_PARTS_MAX: Threshold = Threshold::new(128, 2);
-
-/// Whether the keys of this command may be in several slots, because it can run key by key.
-pub fn is_divisible(spec: &CommandSpec) -> bool {
-    spec.overwrites_pairs()
-        || (spec.keys == Keys::All && matches!(spec.merge, Merge::Ordered | Merge::Sum))
-}
-
-/// Identifies the part that a coordinator waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartId {
-    transaction: u32,
-    index: u32,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Dividing,
-    Running,
-    Merging,
-    Freeing,
-}
-
-/// Whether the client has room for long replies.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Room {
-    Unasked,
-    /// The part with this index waits for it.
-    Awaited(u32),
-    Granted,
-}
-
-struct Split {
-    /// The coordinator of the whole transaction.
-    coordinator: u32,
-    plan: Plan,
-    stage: Stage,
-    is_due: bool,
-    next_part: usize,
-    /// The parts whose owners have returned them because their replies are long. They are sent again.
-    returned: Vec<usize>,
-    sent: usize,
-    answered: usize,
-    room: Room,
-}
-
-impl Split {
-    fn take_unsent(&mut self) -> Option<usize> {
-        if self.sent >= SENT_PARTS_MAX.get() || matches!(self.room, Room::Awaited(_)) {
-            return None;
-        }
-        let index = self.returned.pop().or_else(|| {
-            let index = Some(self.next_part).filter(|it| *it < self.plan.parts())?;
-            self.next_part += 1;
-            Some(index)
-        })?;
-        self.sent += 1;
-        Some(index)
-    }
-}
-
-/// The split transactions of a lane's clients.
-#[derive(Default)]
-pub struct SplitTransactions {
-    under_way: UnderWay<Box<Split>>,
-    due: VecDeque<u32>,
-}
-
-impl SplitTransactions {
-    #[inline]
-    pub fn is_due(&self) -> bool {
-        !self.due.is_empty()
-    }
-
-    fn schedule(&mut self, number: u32) {
-        if !std::mem::replace(&mut self.under_way.get(number).is_due, true) {
-            self.due.push_back(number);
-        }
-    }
-}
 
 /// Begins a transaction without watched keys.
 pub fn begin(state: &mut LaneState, id: ConnectionId, transaction: Transaction) {
@@ -168,28 +83,6 @@ fn send(state: &mut LaneState, part: PartId) {
         offered::limit(state, &mut transaction);
     }
     state.send_to_owner(state.cluster.owners.lane_of(slot), Box::new(transaction));
-}
-
-/// Takes a part that its owner has returned with an offer of so many bytes. If it is the one to wait for room, this
-/// returns it with an estimate for all unanswered parts.
-pub fn on_offer(
-    state: &mut LaneState,
-    part: PartId,
-    mut transaction: RemoteTransaction,
-    bytes: usize,
-) -> Option<(RemoteTransaction, usize)> {
-    let split = state.tasks.split_transactions.under_way.get(part.transaction);
-    if [Room::Unasked, Room::Awaited(part.index)].contains(&split.room) {
-        split.room = Room::Awaited(part.index);
-        return Some((transaction, bytes.saturating_mul(split.plan.parts() - split.answered)));
-    }
-    state.tasks.coordinators.under_way.remove(transaction.coordinator);
-    set_depth(&mut transaction.commands, 0);
-    split.plan.put_part(part.index as usize, Ok(transaction.commands));
-    split.returned.push(part.index as usize);
-    split.sent -= 1;
-    state.tasks.split_transactions.schedule(part.transaction);
-    None
 }
 
 /// Takes a part with its replies, or the error with which it has failed.

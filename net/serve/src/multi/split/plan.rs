@@ -9,7 +9,6 @@ use ringlane_message::merge::Merged;
 use ringlane_message::parcel::{Parcel, Request};
 use ringlane_store::Store;
 
-use super::is_divisible;
 use crate::nodes::work::slot_in;
 
 /// One slice copies so many pieces, or their replies. It also ends after `SLICE_BYTES`.
@@ -173,7 +172,7 @@ fn arguments_per_key(request: &Request) -> usize {
 /// A command that lacks its last value stays whole, so that it fails as a whole.
 fn pieces_of(request: &Request) -> usize {
     let step = arguments_per_key(request);
-    let is_divided = is_divisible(request.spec) && request.arguments().is_multiple_of(step);
+    let is_divided = request.spec.is_divisible() && request.arguments().is_multiple_of(step);
     if is_divided { request.arguments() / step } else { 1 }
 }
 
