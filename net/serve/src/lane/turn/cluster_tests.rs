@@ -12,6 +12,7 @@ mod order;
 mod queues;
 mod scripts;
 mod shared_links;
+mod split;
 mod tracking;
 mod users;
 mod waits;

@@ -194,12 +194,12 @@ fn replicated() -> (Nodes, String, Shard) {
 
 impl Nodes {
     /// Publishes the changed table to some nodes only.
-    fn tell_some(&mut self, random: &mut fastrand::Rng) {
+    pub(super) fn tell_some(&mut self, random: &mut fastrand::Rng) {
         self.version += 1;
         (0..NODES).filter(|_| random.bool()).for_each(|node| self.show(node));
     }
 
-    fn turn_of_one(&mut self, node: usize, with_tick: bool) {
+    pub(super) fn turn_of_one(&mut self, node: usize, with_tick: bool) {
         for lane in &mut self.nodes[node].lanes {
             if with_tick {
                 lane.tick();
