@@ -10,7 +10,7 @@ pub struct Options {
     /// The server may refuse a value of this length while it arrives, and then does not see which item is outdated. So
     /// later requests wait for the outcome of such a write.
     pub refusable_bytes_min: usize,
-    /// Whether a password or a user has been set up. If not, the server behaves like a memcached without SASL.
+    /// Whether a password or a user has been set up. If not, every SASL login is accepted.
     pub has_logins: bool,
     /// Whether all nodes speak node protocol 6. Older ones know neither `short_cas::fit_double` nor `Letter::Outdates`.
     pub is_upgraded: bool,

@@ -11,6 +11,8 @@ pub(crate) enum Tally {
     Nothing,
     Get,
     Touch,
+    /// As in memcached, a miss of `mg` with `T` counts as that of a read.
+    TouchIfFound,
     Store,
     Cas,
     TooLarge,
@@ -128,6 +130,9 @@ impl Statistics {
             Tally::Nothing => {}
             Tally::Get => add(if is_done { Counter::GetHits } else { Counter::GetMisses }),
             Tally::Touch => add(if is_done { Counter::TouchHits } else { Counter::TouchMisses }),
+            Tally::TouchIfFound => {
+                add(if is_done { Counter::TouchHits } else { Counter::GetMisses });
+            }
             Tally::Store | Tally::Cas if outcome == Outcome::OutOfMemory => add(Counter::NoMemory),
             Tally::Store | Tally::Cas => {
                 add(Counter::Sets);

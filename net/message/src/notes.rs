@@ -129,6 +129,7 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     All,
+    Nobody,
     /// Those that this lane serves, through any port.
     Lane(LaneId),
     /// Those that have connected through this lane's port.

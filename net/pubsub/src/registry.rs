@@ -29,6 +29,7 @@ impl Entry {
         let of_lane_ports = self.of_lane_ports.as_deref();
         match audience {
             Audience::All => self.counts.count(),
+            Audience::Nobody => 0,
             Audience::Lane(lane) => self.counts.on(lane),
             Audience::LanePort(lane) => of_lane_ports.map_or(0, |it| it.on(lane)),
             Audience::MainPort => self.counts.count() - of_lane_ports.map_or(0, LaneCounts::count),

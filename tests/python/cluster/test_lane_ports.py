@@ -2,11 +2,12 @@
 
 import collections
 import contextlib
+import time
 
 import pytest
 import redis
 
-from support.cluster import until
+from support.cluster import PATIENCE_SECONDS, until
 from support.deployment import Caller
 from support.nodes import PASSWORD, Cluster, connect
 
@@ -133,3 +134,36 @@ def test_a_scan_or_a_flush_across_moving_shards_covers_every_key_or_fails(tmp_pa
 
             until(has_flushed)
             assert main.dbsize() == 0
+
+
+def test_a_listing_during_a_failover_covers_every_key_or_fails(tmp_path):
+    def listed(port):
+        """Returns None if a primary of the current map is gone or refuses."""
+        with contextlib.suppress(redis.RedisError), contextlib.ExitStack() as stack:
+            ports = {it[2][1] for it in stack.enter_context(Caller(port))("CLUSTER SLOTS")}
+            return {key for call in callers(stack, ports) for key in call("KEYS *")}
+
+    with Cluster(tmp_path, layout="spread", lanes=2) as cluster:
+        cluster.start_all()
+        with connect(cluster.ports[0]) as client:
+            client.mset(dict.fromkeys(KEYS, 1))
+            assert client.wait(2, 0) == 2
+        cluster.kill(cluster.ports[2])
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while (keys := listed(cluster.ports[0])) is None:
+            assert time.monotonic() < deadline
+        assert keys == set(KEYS)
+
+
+def test_in_the_layout_single_both_kinds_of_client_count_each_subscriber_once(tmp_path):
+    with Cluster(tmp_path, layout="single", lanes=2) as cluster, contextlib.ExitStack() as stack:
+        cluster.start_all()
+        mains = callers(stack, cluster.ports)
+        slots = mains[0]("CLUSTER SLOTS")
+        primaries, replicas = {it[2][1] for it in slots}, {node[1] for it in slots for node in it[3:]}
+        for subscriber in callers(stack, [*cluster.ports, *primaries]):
+            subscriber("SUBSCRIBE news")
+        assert [ask("PUBSUB NUMSUB news")[1] for ask in mains] == [5] * 3
+        readers = callers(stack, replicas)
+        assert [it("READONLY") for it in readers] == ["OK"] * 2
+        assert sum(ask("PUBSUB NUMSUB news")[1] for ask in readers + callers(stack, primaries)) == 5

@@ -1,5 +1,6 @@
 """Tests `split-transactions`, and what the layout `spread` reports about the commands that it refuses."""
 
+import hashlib
 import random
 import threading
 
@@ -90,6 +91,17 @@ def test_a_split_transaction_is_atomic_within_each_slot(cluster):
         for writer in writers:
             writer.join()
     assert int(values[0]) > 0
+
+
+@pytest.mark.parametrize("first", [("EVAL", "@", 1, "first"), ("SCRIPT", "LOAD", "@")])
+def test_a_script_may_be_introduced_in_the_transaction_that_uses_it(cluster, first):
+    with connect(cluster.ports[0]) as client:
+        for number in range(20):
+            script, pipeline = f"return {{KEYS[1], ARGV[1]}} -- {first[0]} {number}", client.pipeline()
+            pipeline.execute_command(*(script if it == "@" else it for it in first))
+            for key in "abcdefgh":
+                pipeline.evalsha(hashlib.sha1(script.encode()).hexdigest(), 1, key, "v")
+            assert pipeline.execute()[1:] == [[key.encode(), b"v"] for key in "abcdefgh"]
 
 
 def test_what_needs_more_than_a_batch_is_still_refused(cluster):

@@ -333,7 +333,7 @@ def test_a_client_with_credentials_can_use_a_server_without_logins():
     with running() as (_, wire, client):
         login = packet(0x20) + packet(0x21, b"PLAIN", value=b"\0app\0word")
         wire.send(login + binary_set(b"k", b"v"))
-        assert [wire.response().status for _ in range(3)] == [0x81, 0, 0]
+        assert [wire.response().status for _ in range(3)] == [0, 0, 0]
         client.execute_command("ACL SETUSER app on >other ~* +@all")
         wire.send(login)
         assert [wire.response().status for _ in range(2)] == [0, 0x20]

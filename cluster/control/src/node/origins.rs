@@ -43,8 +43,8 @@ impl Node {
         status.warnings.extend(status.alerts.iter().map(warning));
         if refusals > 0 && status.layout.as_deref() == Some(Layout::Spread.name()) {
             status.warnings.push(format!(
-                "the layout spread has lately refused {refusals} {} on {}, and some programs ignore that. Set \
-                 `split-transactions yes` if they use transactions only as batches, or else run `ringlane cluster layout single`.",
+                "the layout spread has lately refused {refusals} {} on {}, and some programs ignore that. \
+                 `split-transactions yes` allows transactions that are only batches. For anything else, run `ringlane cluster layout single`.",
                 if refusals == 1 { "command" } else { "commands" },
                 refusing.join(", ")
             ));

@@ -33,12 +33,7 @@ impl Step<'_> {
     }
 
     pub(super) fn list_mechanisms(&mut self, packet: Packet) {
-        if self.options.has_logins {
-            self.answer(|out| packet.put_text(Status::Success, MECHANISM, out));
-        } else {
-            // From this, a client with credentials concludes that it needs none.
-            self.answer_status(packet, Status::UnknownCommand);
-        }
+        self.answer(|out| packet.put_text(Status::Success, MECHANISM, out));
     }
 
     pub(super) fn begin_sasl_login(&mut self, packet: Packet, mechanism: &[u8], bytes: usize) {

@@ -141,7 +141,7 @@ impl Step<'_> {
                 // A lease needs the primary and the permission to write, as a new expiry does.
                 let writes = flags.has(b'T') || flags.has(b'N') || flags.has(b'R');
                 let command = if writes { Command::Touch } else { Command::Get };
-                let tally = if flags.has(b'T') { Tally::Touch } else { Tally::Get };
+                let tally = if flags.has(b'T') { Tally::TouchIfFound } else { Tally::Get };
                 let form = form(Verb::Get { known_cas: cas.unwrap_or(0) });
                 self.send_for_key(command, key, form, tally);
             }

@@ -165,7 +165,7 @@ impl LaneState {
                 return self
                     .cluster
                     .shard_moves
-                    .admit(&mut connection.session, spec, args, now)
+                    .admit(&mut connection.session, spec, args, &self.cluster.owners, now)
                     .err();
             }
         }

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use ringlane_base::Millis;
+use ringlane_base::{LaneId, Millis, Owners, Shard};
 use ringlane_command::keys::keyspace::scan_cursor;
 use ringlane_command::{Args, CommandError, CommandSpec, Merge};
 use ringlane_session::Session;
@@ -19,6 +19,10 @@ const SCANS_MAX: usize = 1024;
 const OUTDATED_MAP: CommandError = CommandError::Fixed(
     "CLUSTERDOWN Shards have left this primary, so the command could miss keys. Read the slot map again, and repeat the \
      command at every primary.",
+);
+const NO_PRIMARY: CommandError = CommandError::Fixed(
+    "CLUSTERDOWN Some shards have no primary at the moment, so the command could miss keys. Read the slot map again, and \
+     repeat the command at every primary.",
 );
 const OUTDATED_SCAN: CommandError = CommandError::Fixed(
     "CLUSTERDOWN Shards have moved during this scan, so it could miss keys. Read the slot map again, and restart the \
@@ -56,17 +60,25 @@ impl ShardMoves {
         session: &mut Session,
         spec: &CommandSpec,
         args: Args<'_>,
+        owners: &Owners,
         now: Millis,
     ) -> Result<(), CommandError> {
+        // The slot map already names a lane for such a shard, perhaps this one.
+        let check_owners = || {
+            let is_whole = Shard::all().all(|it| owners.lane_of_shard(it) != LaneId::NOBODY);
+            is_whole.then_some(()).ok_or(NO_PRIMARY)
+        };
         match spec.merge {
             Merge::Cursor => match scan_cursor(&args[1]) {
-                Ok(0) => self.check_map(session, now),
+                Ok(0) => check_owners().and_then(|()| self.check_map(session, now)),
                 Ok(cursor) => {
                     self.continue_scan(cursor).inspect_err(|_| session.knows_map_after = 0)
                 }
                 Err(_) => Ok(()),
             },
-            Merge::SpreadJoin | Merge::SpreadOk => self.check_map(session, now),
+            Merge::SpreadJoin | Merge::SpreadOk => {
+                check_owners().and_then(|()| self.check_map(session, now))
+            }
             Merge::Single
             | Merge::Ordered
             | Merge::Sum

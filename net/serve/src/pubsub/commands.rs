@@ -13,7 +13,7 @@ use ringlane_pubsub::{PubSub, Request};
 use ringlane_resp::Version;
 use ringlane_session::reply::RespReply;
 
-use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
+use crate::execute::served::{Served, Step, Subcommand, done, finish_ok, session};
 use crate::lane::state::LaneState;
 use crate::memory::client_memory::reserve_for_client;
 use crate::nodes::adapter::messages::send_to_other_nodes;
@@ -134,9 +134,15 @@ pub fn message_of(kind: Kind, args: Args<'_>) -> Result<Message, CommandError> {
 /// Returns the subscribers that a client's PUBSUB counts. Cluster clients add up the replies of all ports in the slot map.
 /// That has the lane ports and, in a cluster, also the main ports, as replicas.
 fn audience_of(state: &mut LaneState, id: ConnectionId) -> Audience {
-    let port_kind =
-        state.clients.connections.get(id).map_or(PortKind::Main, |it| it.session.port_kind);
-    match (port_kind, state.cluster.nodes.is_some()) {
+    let session = session(state, id);
+    let (port_kind, asks_replica) =
+        (session.port_kind, session.read_only && session.port_role.is_none());
+    // In `single`, the primary answers for every main port, and programs expect the counts of one server there. Only a
+    // cluster client adds them up, and it has sent READONLY.
+    match (port_kind, state.cluster.is_spread) {
+        (PortKind::Main, false) if asks_replica && state.cluster.nodes.is_some() => {
+            Audience::Nobody
+        }
         (PortKind::Main, false) => Audience::All,
         (PortKind::Main, true) => Audience::MainPort,
         (PortKind::Lane, false) => Audience::Lane(state.lane),
@@ -237,6 +243,7 @@ fn finish_channels(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespRepl
 fn patterns(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let (audience, pubsub) = (audience_of(state, id), &state.watchers.pubsub);
     let count = match audience {
+        Audience::Nobody => 0,
         Audience::All => pubsub.registry().patterns(),
         Audience::Lane(_) => pubsub.subscribers().patterns(),
         Audience::LanePort(lane) => pubsub.registry().lane_port_patterns(lane),

@@ -27,8 +27,8 @@ impl LayoutRefusals {
             let error = String::from_utf8_lossy(error);
             tracing::warn!(
                 error = error.trim_start_matches('-').trim_end(),
-                "The layout spread has refused a command, and some programs ignore that. Set `split-transactions yes` \
-                 if they use transactions only as batches, or else run `ringlane cluster layout single`."
+                "The layout spread has refused a command, and some programs ignore that. `split-transactions yes` \
+                 allows transactions that are only batches. For anything else, run `ringlane cluster layout single`."
             );
         }
     }

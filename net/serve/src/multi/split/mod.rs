@@ -6,6 +6,7 @@
 
 mod plan;
 pub mod progress;
+mod scripts;
 
 use ringlane_command::CommandError;
 use ringlane_io::clock;

@@ -2,13 +2,14 @@
 
 use indexmap::IndexMap;
 use ringlane_base::Slot;
-use ringlane_command::{CommandError, Merge, RoutedKey, Run};
+use ringlane_command::{CommandError, Group, Merge, RoutedKey, Run};
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_message::merge::Merged;
 use ringlane_message::parcel::{Parcel, Request};
 use ringlane_store::Store;
 
+use crate::multi::split::scripts::NewScripts;
 use crate::nodes::work::slot_in;
 
 /// One slice copies so many pieces, or their replies. It also ends after `SLICE_BYTES`.
@@ -30,13 +31,14 @@ pub struct Plan {
     piece: usize,
     merged_pieces: usize,
     merging: Option<Merged>,
+    scripts: NewScripts,
     replies: ReplyBuffer,
     stretches: Vec<Stretch>,
 }
 
 impl Plan {
     pub fn new(commands: Box<Parcel>, first_slot: Slot) -> Self {
-        let (parts, pieces, merging, replies, stretches) = Default::default();
+        let (parts, pieces, merging, scripts, replies, stretches) = Default::default();
         Self {
             commands,
             first_slot,
@@ -46,6 +48,7 @@ impl Plan {
             piece: 0,
             merged_pieces: 0,
             merging,
+            scripts,
             replies,
             stretches,
         }
@@ -76,7 +79,11 @@ impl Plan {
             let (index, part) = (entry.index(), entry.or_default());
             self.pieces.push((index as u32, part.requests.len() as u32));
             let bytes_before = part.request_bytes();
-            self.commands.copy_to(part, request, arguments);
+            if request.spec.group == Group::Scripting {
+                self.scripts.copy(&self.commands, request, part);
+            } else {
+                self.commands.copy_to(part, request, arguments);
+            }
             bytes += part.request_bytes() - bytes_before;
             if bytes > SLICE_BYTES {
                 break;
