@@ -37,8 +37,11 @@ if ! $as_redis /bin/true 2>/dev/null; then
     exec "$@"
 fi
 
-# A file that is mounted read-only keeps its owner. The server itself refuses a directory that it cannot write.
-[ -n "${SKIP_FIX_PERMS:-}" ] || find . -xdev ! -user 999 -exec chown -h 999 {} + || true
+# A file that is mounted read-only keeps its owner, and so does a directory of another program that shares the volume.
+# The server itself refuses a directory that it cannot write.
+[ -n "${SKIP_FIX_PERMS:-}" ] ||
+    find . -xdev -type d ! -user 0 ! -user 999 ! -path . ! -path './appendonlydir*' ! -path './journal*' ! -path './cluster-*' \
+        -prune -o ! -user 999 -exec chown -h 999 {} + || true
 
 program=$1
 shift

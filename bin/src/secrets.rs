@@ -59,7 +59,12 @@ fn read(path: &str) -> Result<String, String> {
     let mut text = String::new();
     let length = File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| match error.kind() {
+            std::io::ErrorKind::PermissionDenied => {
+                format!("let user id {} read it", rustix::process::geteuid().as_raw())
+            }
+            _ => error.to_string(),
+        })?;
     match text.trim_end_matches(['\r', '\n']) {
         _ if length as u64 > FILE_BYTES_MAX => Err("it is too large for a password".to_owned()),
         "" => Err("it is empty".to_owned()),

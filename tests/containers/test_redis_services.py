@@ -126,6 +126,7 @@ def test_a_full_server_refuses_writes_and_keeps_what_it_acknowledged() -> None:
         ({"volumes": ["./data:/data"], "command": "ringlane --lanes 2", "read_only": True}, 999),
         ({"volumes": ["./data:/data"], "environment": {"SKIP_DROP_PRIVS": "1"}}, 0),
         ({"volumes": ["data:/data"], "user": "redis"}, 999),
+        ({"volumes": ["data:/data"], "user": "nobody"}, 65534),
         ({"volumes": ["data:/data"], "user": "1000:1000"}, 1000),
         ({"volumes": ["data:/data"], "cap_drop": ["ALL"]}, 0),
         ({"volumes": ["data:/data"], "cap_drop": ["ALL"], "cap_add": ["SETUID", "SETGID"]}, 999),
@@ -150,6 +151,14 @@ def test_a_directory_that_cannot_be_written_is_refused(service: dict[str, Any], 
     COMPOSE("up", "--detach")
     log = COMPOSE.container("redis").refusal()
     assert "/data" in log and user in log
+
+
+def test_the_directory_of_another_program_keeps_its_owner() -> None:
+    pathlib.Path("data/postgres").mkdir(parents=True)
+    pathlib.Path("data/postgres/file").touch()
+    run("chown", "-R", "70:70", "data")
+    start(volumes=["./data:/data"]).client()
+    assert [os.stat(it).st_uid for it in ("data", "data/postgres", "data/postgres/file")] == [999, 70, 70]
 
 
 def test_a_link_in_the_volume_does_not_give_its_target_away() -> None:

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
+use std::net::IpAddr;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use ringlane_client::Endpoint;
+use ringlane_tls::Trust;
 
 use super::command::Cli;
 use super::link::{FOREVER, Options};
@@ -87,6 +89,15 @@ pub fn read(matches: &ArgMatches) -> Result<Cli, String> {
     let mut server = remote::read_with(matches, &password)?;
     if let Some(path) = matches.get_one::<PathBuf>("socket") {
         server.endpoint = Endpoint::Unix(path.clone());
+    }
+    // redis-cli checks no name, and health checks rely on that, because certificates seldom name the loopback address.
+    let tls = remote::TlsArguments::read(matches);
+    if let (Endpoint::Tls(host, ..), Trust::Ca(path), None) =
+        (&server.endpoint, tls.trust(), &tls.sni)
+        && (host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback()))
+    {
+        let trust = Trust::CaForAnyName(path);
+        server.endpoint = tls.secure_with(&server.endpoint, &trust, tls.identity().as_ref())?;
     }
     // In `redis://word@host`, redis-cli takes the word for the password.
     let has_one_word = matches.get_one::<String>("uri").is_some_and(|url| !url.contains(":@"));

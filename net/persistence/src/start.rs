@@ -25,7 +25,7 @@ use ringlane_command::dump::file::Flavour;
 use ringlane_disk::Host;
 use ringlane_disk::journal::{self, Chain, Journal};
 use ringlane_disk::load::{self, LoadError, Loaded, LogOptions, LogReplay, Options};
-use ringlane_settings::DamagedFiles;
+use ringlane_settings::{DamagedFiles, Defaults};
 use tracing::{info, warn};
 
 use crate::host::{Paths, Server};
@@ -100,6 +100,12 @@ pub fn load(server: &Server, replay: LogReplay<'_>) -> Result<Start, String> {
     if !server.is_cluster() || journal::exists(&paths.journal) {
         let opened = wait_for_lock(|| paths.journal.open());
         (is_in_use, start.journal) = (is_locked(&opened), opened.ok());
+    }
+    if is_in_use && server.settings.start().defaults != Defaults::Ringlane {
+        return Err(format!(
+            "another process uses the journal in {}; stop it first, or give this server a `dir` of its own",
+            paths.journal.display()
+        ));
     }
     paths.journal.warn_if_displaced();
     if paths.redis_log.path().is_some() && unloaded_log(server).is_none() {

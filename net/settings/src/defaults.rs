@@ -16,7 +16,7 @@ const SAVE_POINTS_OF_REDIS: &str = "3600 1 300 100 60 10000";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defaults {
     Ringlane,
-    /// No key is evicted, snapshots are saved, and the server does not start unless it can write them.
+    /// No key is evicted, snapshots are saved, and the server does not start unless it can load and write its files.
     Redis,
     /// Like `Redis`, and other hosts can connect without a password, as with Redis's container image.
     RedisImage,
@@ -49,13 +49,17 @@ impl Defaults {
 
     /// The values in which this set differs from the table.
     pub(crate) fn entries(self) -> Vec<Entry> {
-        let of_redis =
-            [(Id::MaxmemoryPolicy, Policy::NoEviction.name()), (Id::Save, SAVE_POINTS_OF_REDIS)];
+        let of_redis = [
+            (Id::MaxmemoryPolicy, Policy::NoEviction.name()),
+            (Id::Save, SAVE_POINTS_OF_REDIS),
+            (Id::StopWritesOnBgsaveError, "yes"),
+            (Id::DamagedFiles, "stop"),
+        ];
         let of_image = [(Id::Bind, ALL_ADDRESSES), (Id::ProtectedMode, "no")];
         let pairs = match self {
             Self::Ringlane => Vec::new(),
             Self::Redis => of_redis.to_vec(),
-            Self::RedisImage => [of_redis, of_image].concat(),
+            Self::RedisImage => [&of_redis[..], &of_image].concat(),
         };
         let entry = |(id, text): (Id, &str)| Entry {
             name: ROWS[id as usize].name.to_owned(),

@@ -11,6 +11,7 @@ import subprocess
 import pytest
 import redis
 
+from support.certificates import Authority
 from support.cluster import free_port, until
 from support.server import BINARY, PATIENCE_SECONDS, Server
 
@@ -172,6 +173,14 @@ def test_sockets_and_tls(tmp_path, identity):
         assert cli(None, "-s", tmp_path / "socket", "ping") == (0, b"PONG\n", b"")
         assert cli(None, "-s", tmp_path / "socket", "shutdown") == (0, b"", b"")
         server.process.wait(PATIENCE_SECONDS)
+
+
+def test_on_loopback_a_certificate_needs_only_the_right_authority(authority, tmp_path):
+    identity = authority.issue(hosts=["redis"])
+    with Server(tls=identity) as server:
+        assert cli(server.tls_port, *identity.cli_arguments(), "ping") == (0, b"PONG\n", b"")
+        assert cli(server.tls_port, *identity.cli_arguments(), "--sni", "other", "ping")[0] == 1
+        assert cli(server.tls_port, *Authority(tmp_path).issue().cli_arguments(), "ping")[0] == 1
 
 
 @pytest.mark.parametrize("name", ["redis-cli", "valkey-cli"])

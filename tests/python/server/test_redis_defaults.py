@@ -216,6 +216,17 @@ def test_files_of_another_user_stop_the_start(place, name):
     assert names_the_remedy(message, place) and f"{path}:" in message
 
 
+def test_a_snapshot_that_cannot_be_loaded_stops_the_start(place):
+    (place / "data/dump.rdb").write_bytes(b"REDIS0099")
+    assert "dump.rdb" in refusal(place, "--defaults", "redis")
+
+
+def test_a_journal_of_another_process_stops_the_start(tmp_path):
+    with Server(dir=tmp_path, appendonly="yes"):
+        done = ringlane("--port", 0, "--dir", tmp_path, "--appendonly", "yes", "--defaults", "redis")
+    assert done.returncode == 1 and "another process uses the journal" in done.stderr
+
+
 def test_a_missing_directory_stops_the_start(place):
     assert f"{place}/absent does not exist" in refusal(place, "--defaults", "redis", "--dir", "absent")
 
