@@ -9,7 +9,7 @@ import pytest
 
 from support.cluster import free_port, until
 from support.deployment import busiest_port
-from support.memcached import KINDS, OpenCluster, Wire, double_cas, packet, serving, short_cas
+from support.memcached import KINDS, OpenCluster, Wire, double_cas, packet, running, serving, short_cas, store
 from support.nodes import connect
 from support.server import Server
 
@@ -19,27 +19,12 @@ OUT_OF_MEMORY = b"SERVER_ERROR out of memory storing object\r\n"
 ITEM_MAX = 1 << 20
 
 
-def store(key, value, verb=b"set", end=b""):
-    return b"%s %s 0 0 %d%s\r\n%s\r\n" % (verb, key, len(value), end, value)
-
-
 def found(key, value):
     return b"VALUE %s 0 %d\r\n%s\r\n" % (key, len(value), value)
 
 
 def binary_set(key, value):
     return packet(SET, key, bytes(8), value)
-
-
-@contextlib.contextmanager
-def running(*arguments, **settings):
-    """Yields a server, a connection to its memcached port and a client of its main port."""
-    with (
-        Server(*arguments, memcached_port=0, **settings) as server,
-        Wire(server.memcached_port) as wire,
-        connect(server.port, settings.get("requirepass")) as client,
-    ):
-        yield server, wire, client
 
 
 @pytest.fixture(scope="module", params=KINDS)

@@ -9,9 +9,8 @@ from urllib.parse import unquote_to_bytes
 
 import pytest
 
-from memcached.test_port import running, store
 from support.cluster import until
-from support.memcached import KINDS, MEMCACHED_TOOL, Wire, running_memcached, serving
+from support.memcached import KINDS, MEMCACHED_TOOL, Wire, running, running_memcached, serving, store
 from support.server import PATIENCE_SECONDS
 
 COUNTS = [
@@ -162,3 +161,12 @@ def test_a_later_flush_replaces_a_delayed_one():
         server.process.terminate()
         server.process.wait(PATIENCE_SECONDS)
         assert "A delayed flush_all will not run" in server.logged()
+
+
+@pytest.mark.long
+def test_a_delayed_flush_that_keeps_failing_is_given_up_and_logged():
+    with running() as (server, wire, client):
+        assert wire.ask(store(b"k", b"v") + b"flush_all 3\r\n") == b"STORED\r\nOK\r\n"
+        client.execute_command("ACL SETUSER default -flushdb")
+        until(lambda: "A delayed flush_all has failed" in server.logged())
+        assert client.get("k") == b"v" and client.acl_log()[0]["count"] == 30

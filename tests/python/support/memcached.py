@@ -11,7 +11,7 @@ from typing import NamedTuple
 import pytest
 
 from support.cluster import free_port, until
-from support.nodes import PASSWORD, Cluster, is_listening
+from support.nodes import PASSWORD, Cluster, connect, is_listening
 from support.peers import DEBIAN
 from support.server import PATIENCE_SECONDS, ROOT, Server
 
@@ -80,6 +80,21 @@ def serving(kind, directory, **settings):
         with OpenCluster(directory, layout=kind, **settings) as cluster:
             cluster.start_all()
             yield cluster.memcached_ports()
+
+
+@contextlib.contextmanager
+def running(*arguments, **settings):
+    """Yields a server, a connection to its memcached port and a client of its main port."""
+    with (
+        Server(*arguments, memcached_port=0, **settings) as server,
+        Wire(server.memcached_port) as wire,
+        connect(server.port, settings.get("requirepass")) as client,
+    ):
+        yield server, wire, client
+
+
+def store(key, value, verb=b"set", end=b""):
+    return b"%s %s 0 0 %d%s\r\n%s\r\n" % (verb, key, len(value), end, value)
 
 
 def packet(opcode, key=b"", extras=b"", value=b"", cas=0, opaque=0):
