@@ -71,9 +71,15 @@ def test_full_nodes_that_cannot_evict_take_no_replicas_and_say_so(tmp_path):
         cluster.start_all()
         with connect(cluster.ports[0]) as client:
             replies = write(client, range(45_000))
+
+            def is_reported():
+                """The backlogs of a burst shrink after it, which leaves room for more keys."""
+                replies.extend(write(client, range(len(replies), len(replies) + 100)))
+                return "fail with OOM" in cluster.page()
+
+            until(is_reported)
             assert {type(error) for error in errors(replies)} == {redis.OutOfMemoryError}
             stored = len(replies) - len(errors(replies))
-            until(lambda: "fail with OOM" in cluster.page())
             cluster.kill(cluster.ports[3])
             until(lambda: "has no memory for more replicas" in cluster.page())
             until(lambda: cluster.page().startswith("DEGRADED"))
