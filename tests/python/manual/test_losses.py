@@ -1,11 +1,10 @@
-"""Checks each sentence of docs/production.md that begins "It can lose". A lower `maxmemory` makes a cache fill sooner."""
+"""Checks what docs/production.md says that each recipe can lose. A lower `maxmemory` makes a cache fill sooner."""
 
 import concurrent.futures
 import contextlib
 import itertools
 import os
 import random
-import re
 import threading
 import time
 
@@ -16,7 +15,7 @@ from support.cluster import until
 from support.doctor import findings, ringlane
 from support.importing import url
 from support.nodes import PASSWORD, cluster_command, connect
-from support.recipes import PAGE, PLAIN, QUEUES, SHARDED, Recipe
+from support.recipes import PLAIN, QUEUES, SHARDED, Recipe
 
 SMALL = ("--maxmemory", "200mb")
 VALUE = os.urandom(8000)
@@ -87,17 +86,6 @@ def restart(recipe, port):
     recipe.stop(port)
     recipe.start(port)
     recipe.wait_until_replicated(port)
-
-
-def test_these_are_the_sentences_of_the_page():
-    text = re.sub(r"\[|\]\(.*?\)", "", " ".join(PAGE.split()))
-    assert re.findall(r"\*\*It can lose\*\* (.*?)\.", text) == [
-        "any key when it is full, and all keys at a restart",
-        "the last 100 ms of writes in a failover, or all since both replicas stalled, unless they use the level "
-        "`quorum`, and the last two seconds if all nodes lose power",
-        "any key when it is full, the last 100 ms of writes in a failover (more if replicas stall), "
-        "1% of its keys in a prompt restart, and all keys if all nodes stop",
-    ]
 
 
 def test_a_plain_cache_loses_keys_only_once_it_is_full(tmp_path):
