@@ -63,10 +63,12 @@ cargo_at_root() {
 # Builds the server as users run it: target/release/ringlane.
 build_server() {
     need_build_tools
+    local options=(--quiet)
     if [ ! -x "$target/release/ringlane" ]; then
-        say "building the server; the first time takes a few minutes"
+        say "building the server; the first build takes 5 to 15 minutes on two cores"
+        options=()
     fi
-    cargo_at_root build --quiet --release --locked -p ringlane ||
+    cargo_at_root build "${options[@]}" --release --locked -p ringlane ||
         fail "the server could not be built; see the errors above"
 }
 
