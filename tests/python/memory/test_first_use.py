@@ -9,11 +9,11 @@ import subprocess
 import pytest
 import redis
 
-from support.server import ROOT, TARGET, Server
+from support.server import TARGET, Server
 
 # The recorded trace has a licence of its own and is not part of the repository.
-TRACES = pathlib.Path(os.environ.get("RINGLANE_TRACES", ROOT.parent / "shared" / "traces"))
-RECORDED = TRACES / "web07.csv.zst"
+TRACES = os.environ.get("RINGLANE_TRACES")
+RECORDED = TRACES and pathlib.Path(TRACES) / "web07.csv.zst"
 REPLAY = TARGET / "test-server" / "ringlane-replay"
 
 # With the large objects, a tenth of the footprint is 66 MB, and the limit covers the whole process. With the small ones it
@@ -32,7 +32,7 @@ def generate_trace(path):
 
 
 # The generated trace runs everywhere, so that it is known to work where it is the only one.
-@pytest.mark.parametrize("origin", ["generated", "recorded"] if RECORDED.is_file() else ["generated"])
+@pytest.mark.parametrize("origin", ["generated", "recorded"] if RECORDED else ["generated"])
 @pytest.mark.parametrize("object_bytes", [LARGE_BYTES, SMALL_BYTES])
 @pytest.mark.skipif(not REPLAY.exists(), reason="perf/replay is not built: scripts/test build")
 def test_a_trace_as_a_read_through_cache(tmp_path, origin, object_bytes):
