@@ -305,7 +305,7 @@ settings! {
     DefaultReads "default-reads" Cluster Live Choice(|| vec!["primary", "fallback", "replica", "causal"]), Fixed("primary"),
         "Selects how new connections to this node's main port and HTTP port read, as `CLIENT READS` does. With `fallback`, a replica answers once the primary has been silent for 100 ms. With `replica` or `causal`, a read may miss recent writes of other connections, including those of the same connection pool";
     PrimaryTimeout "primary-timeout" Cluster Live Integer { min: -1, max: 600_000 }, Fixed("-1"),
-        "Sets the milliseconds for which a command waits for a primary that is down or silent, before it gets CLUSTERDOWN or UNKNOWN. -1 waits for as long as a failover takes. A silent primary and a planned handover always get 200 ms";
+        "Sets the milliseconds for which a command waits for a primary that is down or silent, before it gets CLUSTERDOWN or UNKNOWN. -1 waits for as long as a failover takes. A silent primary always gets 150 ms, and a planned handover 200 ms";
     ReadsMaxLag "reads-max-lag" Cluster Live Integer { min: 1, max: READS_LAG_MS_MAX }, Fixed("1000"),
         "Sets how many milliseconds a replica may lag and still answer a read, for connections that give no `MAXLAG`";
     ScaleHitRatio "scale-hit-ratio" Cluster Live Integer { min: 1, max: 100 }, Fixed("95"),
