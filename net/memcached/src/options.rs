@@ -10,6 +10,10 @@ pub struct Options {
     /// The server may refuse a value of this length while it arrives, and then does not see which item is outdated. So
     /// later requests wait for the outcome of such a write.
     pub refusable_bytes_min: usize,
+    /// Only `stats settings` uses these three.
+    pub connections_max: usize,
+    pub memory_bytes_max: u64,
+    pub evicts: bool,
     /// Whether a password or a user has been set up. If not, every SASL login is accepted.
     pub has_logins: bool,
     /// Whether all nodes speak node protocol 6. Older ones know neither `short_cas::fit_double` nor `Letter::Outdates`.

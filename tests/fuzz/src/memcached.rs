@@ -102,6 +102,9 @@ impl Connection {
             options: Options {
                 item_bytes_max,
                 keyspace,
+                connections_max: 1,
+                memory_bytes_max: 1,
+                evicts: true,
                 refusable_bytes_min: if settings & 64 == 0 { usize::MAX } else { 4 },
                 has_logins: needs_login || settings & 16 != 0,
                 is_upgraded: settings & 32 == 0,

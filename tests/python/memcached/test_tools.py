@@ -115,6 +115,7 @@ def test_a_listing_has_only_the_items_that_its_user_may_read():
         text = wire.ask(b"lru_crawler metadump all\r\n")
         assert dumped(text) == [b"app 1"]
         assert int(re.search(rb"exp=(\d+)", text)[1]) == pytest.approx(client.expiretime("mc:app 1"), abs=2)
+        assert wire.stats(b"settings")["evictions"] == "on"
         assert re.fullmatch(rb"SERVER_ERROR NOPERM .*\r\n", wire.ask(b"flush_all 1\r\n"))
         with Wire(server.memcached_port) as writer:
             writer.send(store(b"login", b"writer word") + b"stats cachedump 1 0\r\n")

@@ -8,7 +8,7 @@ use crate::statistics::Counter::{
     DeleteMisses, Examinations, FailedLogins, Flushes, GetHits, GetMisses, IncrementHits,
     IncrementMisses, Logins, NoMemory, Sets, Stored, TooLarge, TouchHits, TouchMisses,
 };
-use crate::{Host, KEY_BYTES_MAX, Keyspace, VERSION, put_all};
+use crate::{Host, KEY_BYTES_MAX, Keyspace, Options, VERSION, put_all};
 use Source::{Computed, Constant, Counted, Field, Number};
 
 pub const SECTIONS: [&[u8]; 7] =
@@ -78,25 +78,6 @@ const GENERAL: Group = &[
     ("total_items", Counted(&[Stored])),
     ("evictions", Number("evicted_keys")),
     ("reclaimed", Number("expired_keys")),
-];
-
-const SETTINGS: Group = &[
-    ("maxbytes", Field("maxmemory")),
-    ("maxconns", Field("maxclients")),
-    ("udpport", Constant("0")),
-    (
-        "evictions",
-        Computed(|it| {
-            if it.field("maxmemory_policy") == "noeviction" { "off" } else { "on" }.into()
-        }),
-    ),
-    ("num_threads", Field("lanes")),
-    ("item_size_max", Computed(|it| it.host.options.item_bytes_max.to_string())),
-    ("key_size_max", Computed(|_| KEY_BYTES_MAX.to_string())),
-    ("client_flags_size", Constant("4")),
-    ("cas_enabled", Constant("yes")),
-    ("binding_protocol", Constant("auto-negotiate")),
-    ("lru_crawler", Constant("no")),
 ];
 
 const ITEMS: Group = &[
@@ -191,19 +172,31 @@ impl Figures<'_> {
 
 /// Whether `put_group` answers `stats` with this argument.
 pub fn needs_info(group: &[u8]) -> bool {
-    matches!(group, b"" | b"settings" | b"items" | b"slabs" | b"reset")
+    matches!(group, b"" | b"items" | b"slabs" | b"reset")
 }
 
-/// The fields of a group about something that the server does not have.
-pub fn constant_group(group: &[u8]) -> Option<&'static [(&'static str, &'static str)]> {
-    match group {
-        b"sizes" => Some(&[("sizes_status", "disabled")]),
-        b"conns" | b"extstore" => Some(&[]),
-        _ => None,
-    }
+/// Returns the fields of a group that needs no `INFO`, and so is open to every user.
+pub fn local_group(group: &[u8], options: &Options) -> Option<Vec<(&'static str, String)>> {
+    Some(match group {
+        b"settings" => vec![
+            ("maxbytes", options.memory_bytes_max.to_string()),
+            ("maxconns", options.connections_max.to_string()),
+            ("item_size_max", options.item_bytes_max.to_string()),
+            ("key_size_max", KEY_BYTES_MAX.to_string()),
+            ("client_flags_size", size_of::<u32>().to_string()),
+            ("udpport", "0".into()),
+            ("evictions", if options.evicts { "on" } else { "off" }.into()),
+            ("cas_enabled", "yes".into()),
+            ("binding_protocol", "auto-negotiate".into()),
+            ("lru_crawler", "no".into()),
+        ],
+        b"sizes" => vec![("sizes_status", "disabled".into())],
+        b"conns" | b"extstore" => Vec::new(),
+        _ => return None,
+    })
 }
 
-pub fn put_constants(form: Form, fields: &[(&str, &str)], out: &mut Vec<u8>) {
+pub fn put_fields(form: Form, fields: &[(&str, String)], out: &mut Vec<u8>) {
     for (name, value) in fields {
         put_stat(form, name, value, out);
     }
@@ -222,7 +215,6 @@ pub fn put_group(form: Form, group: &[u8], info: &[u8], host: &Host<'_>, out: &m
             }
             &[]
         }
-        b"settings" => SETTINGS,
         b"items" if figures.items() == 0 => &[],
         b"items" => ITEMS,
         b"slabs" if figures.items() == 0 => NO_SLABS,

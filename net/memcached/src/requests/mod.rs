@@ -404,8 +404,8 @@ impl Step<'_> {
         if stats::needs_info(group) {
             self.pending.echo().extend_from_slice(group);
             self.send(Command::Info, &stats::SECTIONS, form, Tally::Nothing);
-        } else if let Some(fields) = stats::constant_group(group) {
-            self.answer(|out| stats::put_constants(form, fields, out));
+        } else if let Some(fields) = stats::local_group(group, self.options) {
+            self.answer(|out| stats::put_fields(form, &fields, out));
         } else {
             return false;
         }

@@ -23,12 +23,17 @@ fn stats_come_from_info_the_options_and_the_replies() {
     let mut connection = Setup::open().connect();
     connection.send(&wire("get a b|touch a 1|set a 0 0 1 noreply|v|add a 0 0 1|v|set a 0 0 1|v|"));
     connection.reply("$1|v|$-1|+s1|+OK|+S|-OOM full|");
-    let info = "db0:keys=3,expires=1|maxclients:9|";
+    let info = "db0:keys=3,expires=1|";
     let expected = ["pid 0", "curr_items 3", "cmd_get 2", "get_hits 1", "touch_hits 1"];
     assert_stats(&stats(&mut connection, "", info), &expected);
     let expected = ["cmd_set 2", "total_items 1", "store_no_memory 1"];
     assert_stats(&stats(&mut connection, "", info), &expected);
-    assert_stats(&stats(&mut connection, "settings", info), &["maxconns 9", "item_size_max 16"]);
+    assert_eq!(connection.send(&wire("stats|stats settings|")).len(), 1);
+    let output = connection.reply("$0||");
+    assert!(
+        output.contains("|END|STAT maxbytes 99|STAT maxconns 9|STAT item_size_max 16|"),
+        "{output}"
+    );
     assert_stats(&stats(&mut connection, "items", info), &["items:1:number 3"]);
     assert_eq!(stats(&mut connection, "items", ""), "END|");
 }

@@ -37,6 +37,9 @@ impl Setup {
         let options = Options {
             item_bytes_max: ITEM_BYTES_MAX,
             keyspace,
+            connections_max: 9,
+            memory_bytes_max: 99,
+            evicts: true,
             refusable_bytes_min: usize::MAX,
             has_logins: true,
             is_upgraded: true,

@@ -16,7 +16,7 @@ use ringlane_store::{Classes, Policy, Store};
 use super::Lane;
 use crate::access::{check, login};
 use crate::clients::connection::Phase;
-use crate::lane::state::LaneState;
+use crate::nodes::state::Nodes;
 use crate::shared::delayed_flush::DelayedFlush;
 use crate::shared::state::Shared;
 
@@ -39,6 +39,9 @@ impl Default for Translation {
         let options = Options {
             item_bytes_max: 0,
             keyspace: Keyspace::Whole,
+            connections_max: 0,
+            memory_bytes_max: 0,
+            evicts: true,
             refusable_bytes_min: usize::MAX,
             has_logins: true,
             is_upgraded: false,
@@ -49,10 +52,13 @@ impl Default for Translation {
 
 impl Translation {
     /// Brings the options up to date.
-    pub(super) fn follow(&mut self, live: &LiveSettings, classes: &Classes, is_upgraded: bool) {
-        self.options.is_upgraded = is_upgraded;
+    pub(super) fn follow(&mut self, live: &LiveSettings, classes: &Classes, nodes: Option<&Nodes>) {
+        self.options.is_upgraded = nodes.is_none_or(|it| it.speaks(6));
+        self.options.connections_max = live.maxclients;
+        self.options.memory_bytes_max = live.maxmemory.unwrap_or(0);
+        self.options.evicts = live.policy != Policy::NoEviction;
         self.options.refusable_bytes_min =
-            if live.policy == Policy::NoEviction { BLOB_BYTES_MIN } else { usize::MAX };
+            if self.options.evicts { usize::MAX } else { BLOB_BYTES_MIN };
         let Options { item_bytes_max, keyspace, has_logins, .. } = &mut self.options;
         *item_bytes_max = live.memcached_item_bytes_max.min(live.proto_max_bulk_bytes);
         *has_logins = live.users.iter().len() > 1 || !login::is_open(live);
@@ -128,12 +134,6 @@ impl Translation {
         session.translator = Some(translator);
         &self.scratch
     }
-}
-
-/// The value of `Options::is_upgraded`.
-#[inline]
-pub(super) fn is_upgraded(state: &LaneState) -> bool {
-    state.cluster.nodes.as_ref().is_none_or(|nodes| nodes.speaks(6))
 }
 
 /// Returns the command for `flush_all`, if it is enabled and the session may run it.

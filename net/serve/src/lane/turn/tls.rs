@@ -15,9 +15,9 @@ use ringlane_io::socket::Socket;
 use ringlane_session::PortRole;
 use tracing::debug;
 
+use super::Lane;
 use super::sends::awaits_send;
 use super::sources::Arrival;
-use super::{Lane, memcached};
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::shared::inbox::TlsClient;
@@ -102,7 +102,6 @@ impl Lane {
     /// budget.
     #[inline(never)]
     pub(super) fn decode(&mut self, id: ConnectionId, arrival: Option<&Arrival>) -> usize {
-        let is_upgraded = memcached::is_upgraded(&self.state);
         let Some(connection) = self.state.clients.connections.get(id) else { return 0 };
         let is_open = connection.phase == Phase::Open;
         let Some(tls) = connection.tls().filter(|_| is_open) else { return 0 };
@@ -127,7 +126,7 @@ impl Lane {
             self.translation.follow(
                 &self.state.config.live,
                 self.state.store.classes(),
-                is_upgraded,
+                self.state.cluster.nodes.as_deref(),
             );
             input = self.translation.requests(translator, input);
             bytes =
@@ -190,7 +189,6 @@ impl Lane {
 
     /// Submits the TLS records that a partial send has left, or else encrypts and submits the next part of the output.
     fn send_records(&mut self, id: ConnectionId, send_state: SendState) {
-        let is_upgraded = memcached::is_upgraded(&self.state);
         let Some(connection) = self.state.clients.connections.get(id) else { return };
         let (socket, mut waits) = (connection.socket(), awaits_send(connection));
         let Some(tls) = connection.socket.as_mut().and_then(Socket::tls) else { return };
@@ -200,7 +198,11 @@ impl Lane {
                 pending.buffer.part(pending.sent, SEND_ENCRYPTED_BYTES_MAX, &mut self.tls.scratch);
             let is_encrypted = if connection.session.translator.is_some() {
                 let (shared, store) = (&self.state.shared, &self.state.store);
-                self.translation.follow(&self.state.config.live, store.classes(), is_upgraded);
+                self.translation.follow(
+                    &self.state.config.live,
+                    store.classes(),
+                    self.state.cluster.nodes.as_deref(),
+                );
                 let session = &mut connection.session;
                 let replies =
                     self.translation.replies(session, part, shared, store, self.state.lane);
