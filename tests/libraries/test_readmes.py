@@ -27,8 +27,8 @@ def run(*command, directory):
 
 
 def adapted(text, server):
-    """An example's short time limit would make it fail on a slow machine."""
-    patient = re.sub(r"""(timeout(?:=|: )["'])1s""", rf"\g<1>{PATIENCE_SECONDS}s", text)
+    """Gives an example the default time limit, because its short one would make it fail on a slow machine."""
+    patient = re.sub(r"""(timeout(?:=|: )["'])1s""", r"\g<1>10s", text)
     return patient.replace("6379", str(server.port))
 
 
