@@ -20,11 +20,11 @@ pub enum Merge {
     /// locked and sent to one lane, the handler runs there on a scratch store, and its effects are sent back.
     Together,
     /// Every lane runs the command, and the integer replies are summed (DBSIZE).
-    SpreadSum,
+    BroadcastSum,
     /// Every lane runs the command and replies OK (FLUSHALL, SWAPDB).
-    SpreadOk,
+    BroadcastOk,
     /// Every lane runs the command, and the arrays are concatenated (KEYS).
-    SpreadJoin,
+    BroadcastJoin,
     /// The lanes are visited one after another (SCAN: the cursor's slot says which is next).
     Cursor,
     /// The reply comes from one lane that has a key. Lanes are tried in random order, weighted by size (RANDOMKEY).
@@ -41,15 +41,15 @@ impl Merge {
     /// Returns the number of elements that a partial reply contributes to an array reply.
     pub fn elements_of(self, part: Option<Head>) -> usize {
         match (self, part) {
-            (Self::SpreadJoin, Some(Head::Array(length))) => length,
-            (Self::SpreadJoin, _) => 0,
+            (Self::BroadcastJoin, Some(Head::Array(length))) => length,
+            (Self::BroadcastJoin, _) => 0,
             (
                 Self::Single
                 | Self::Ordered
                 | Self::Sum
                 | Self::Together
-                | Self::SpreadSum
-                | Self::SpreadOk
+                | Self::BroadcastSum
+                | Self::BroadcastOk
                 | Self::Cursor
                 | Self::Pick,
                 _,
@@ -155,7 +155,7 @@ impl Merging {
     /// Starts the reply, and writes its header if it is an array. `elements` is the sum of `Merge::elements_of` over
     /// all parts.
     pub fn begin(merge: Merge, elements: usize, reply: &mut dyn Reply) -> Self {
-        if matches!(merge, Merge::Ordered | Merge::SpreadJoin) {
+        if matches!(merge, Merge::Ordered | Merge::BroadcastJoin) {
             reply.array(elements);
         }
         Self { merge, has: Content::Nothing, sum: 0 }
@@ -178,15 +178,15 @@ impl Merging {
         match (self.merge, head) {
             (Merge::Ordered, _) => Use::Append,
             (_, Head::Error) => Use::Replace,
-            (Merge::Sum | Merge::SpreadSum, Head::Integer(value)) => {
+            (Merge::Sum | Merge::BroadcastSum, Head::Integer(value)) => {
                 let Some(sum) = self.sum.checked_add(value) else { return Use::Refuse };
                 self.sum = sum;
                 Use::Drop
             }
-            (Merge::SpreadJoin, Head::Array(_)) => Use::AppendElements,
-            (Merge::Sum | Merge::SpreadSum | Merge::SpreadJoin, _) => Use::Refuse,
+            (Merge::BroadcastJoin, Head::Array(_)) => Use::AppendElements,
+            (Merge::Sum | Merge::BroadcastSum | Merge::BroadcastJoin, _) => Use::Refuse,
             (
-                Merge::Single | Merge::Together | Merge::SpreadOk | Merge::Cursor | Merge::Pick,
+                Merge::Single | Merge::Together | Merge::BroadcastOk | Merge::Cursor | Merge::Pick,
                 head,
             ) => {
                 let has = if head == Head::Null { Content::Null } else { Content::Answer };
@@ -212,7 +212,7 @@ impl Merging {
 
     /// Completes the reply after the last part has been added.
     pub fn finish(&self, reply: &mut dyn Reply) {
-        if matches!(self.merge, Merge::Sum | Merge::SpreadSum) && !self.is_refused() {
+        if matches!(self.merge, Merge::Sum | Merge::BroadcastSum) && !self.is_refused() {
             reply.integer(self.sum);
         }
     }
@@ -314,11 +314,11 @@ mod tests {
             (Merge::Ordered, &[TEXT, None, NULL], &[Append, Refuse, Drop]),
             (Merge::Sum, &[ONE, ONE, ERROR, ERROR, ONE], &[Drop, Drop, Replace, Drop, Drop]),
             (Merge::Sum, &[ONE, TEXT, ERROR], &[Drop, Refuse, Drop]),
-            (Merge::SpreadSum, &[ONE, LAST], &[Drop, Refuse]),
-            (Merge::SpreadJoin, &[TWO, TWO], &[AppendElements, AppendElements]),
-            (Merge::SpreadJoin, &[TWO, NULL, TWO], &[AppendElements, Refuse, Drop]),
-            (Merge::SpreadJoin, &[TWO, ERROR], &[AppendElements, Replace]),
-            (Merge::SpreadOk, &[TEXT, TEXT, ERROR, TEXT], &[Replace, Drop, Replace, Drop]),
+            (Merge::BroadcastSum, &[ONE, LAST], &[Drop, Refuse]),
+            (Merge::BroadcastJoin, &[TWO, TWO], &[AppendElements, AppendElements]),
+            (Merge::BroadcastJoin, &[TWO, NULL, TWO], &[AppendElements, Refuse, Drop]),
+            (Merge::BroadcastJoin, &[TWO, ERROR], &[AppendElements, Replace]),
+            (Merge::BroadcastOk, &[TEXT, TEXT, ERROR, TEXT], &[Replace, Drop, Replace, Drop]),
             (Merge::Together, &[TEXT, None], &[Replace, Refuse]),
             (Merge::Pick, &[NULL, NULL, TEXT, TEXT, NULL], &[Replace, Drop, Replace, Drop, Drop]),
         ];
@@ -332,7 +332,7 @@ mod tests {
     #[test]
     fn array_lengths_count_the_elements_of_each_part() {
         let elements = |merge: Merge| [TWO, ERROR, None, TWO].map(|part| merge.elements_of(part));
-        assert_eq!(elements(Merge::SpreadJoin), [2, 0, 0, 2]);
+        assert_eq!(elements(Merge::BroadcastJoin), [2, 0, 0, 2]);
         assert_eq!(elements(Merge::Ordered), [1, 1, 1, 1]);
     }
 }

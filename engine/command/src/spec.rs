@@ -680,9 +680,9 @@ impl CommandSpec {
     /// Whether the command works on whole databases instead of named keys.
     pub fn is_on_databases(&self) -> bool {
         match self.merge {
-            Merge::SpreadSum
-            | Merge::SpreadOk
-            | Merge::SpreadJoin
+            Merge::BroadcastSum
+            | Merge::BroadcastOk
+            | Merge::BroadcastJoin
             | Merge::Cursor
             | Merge::Pick => true,
             Merge::Single | Merge::Ordered | Merge::Sum | Merge::Together => false,

@@ -375,9 +375,9 @@ impl Run<'_> {
         }
         match spec.merge {
             Merge::Single | Merge::Together | Merge::Ordered | Merge::Sum => Ok(routed),
-            Merge::SpreadSum
-            | Merge::SpreadOk
-            | Merge::SpreadJoin
+            Merge::BroadcastSum
+            | Merge::BroadcastOk
+            | Merge::BroadcastJoin
             | Merge::Cursor
             | Merge::Pick => {
                 let scope = &self.state.scope;

@@ -245,7 +245,7 @@ impl Run<'_> {
 
     /// Remembers the reply to a SCAN or KEYS that has run on the lanes, so that the listed keys can be prefetched.
     pub(crate) fn note_listing(&mut self, call: &HeavyCall, reply: &Tape) {
-        if matches!(call.spec.merge, Merge::Cursor | Merge::SpreadJoin) {
+        if matches!(call.spec.merge, Merge::Cursor | Merge::BroadcastJoin) {
             self.state.listing = Some(Box::new(Listing::new(call.database, reply)));
         }
     }

@@ -24,7 +24,7 @@ pub enum Kind<L> {
         merge: Merger,
         replies: ReplyBuffer,
         stretches: Vec<Option<Stretch>>,
-        whole: Option<Box<Spread>>,
+        whole: Option<Box<Broadcast>>,
         repeatable: Option<Repeatable>,
     },
     /// The reply to one forwarded GET of a hot key, which answers several GETs of that key.
@@ -43,7 +43,7 @@ pub enum Kind<L> {
     Told(ReplyBuffer),
     /// A command that waits for confirmations from other lanes or nodes, and then runs on all primaries to produce the
     /// reply.
-    Then(Box<Spread>),
+    Then(Box<Broadcast>),
     /// Confirmations of lanes that they watch keys for the client.
     Watched(WatchId),
 }
@@ -111,7 +111,7 @@ pub enum Recipient {
 }
 
 /// A command on all shards of several nodes.
-pub struct Spread {
+pub struct Broadcast {
     pub to: Recipient,
     pub spec: &'static CommandSpec,
     pub options: ExecOptions,

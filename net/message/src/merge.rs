@@ -86,7 +86,7 @@ pub fn merge_replies(
     out: &mut ReplyBuffer,
 ) {
     let of_part = |part: &Stretch| merge.elements_of(head_of(replies, *part).map(|(head, _)| head));
-    let is_joined = merge == Merge::SpreadJoin;
+    let is_joined = merge == Merge::BroadcastJoin;
     let elements = if is_joined { parts.iter().map(of_part).sum() } else { parts.len() };
     out.bytes.reserve(replies.bytes.len() + LINE_BYTES_MAX + 1);
     let mut merged = Merged::begin(merge, elements, version, out);
@@ -169,17 +169,21 @@ mod tests {
             (Merge::Ordered, &[":1\r\n", ""], MISFIT_LINE),
             (Merge::Sum, &[":1\r\n", ":-3\r\n"], ":-2\r\n"),
             (Merge::Sum, &[":1\r\n", "-ERR no\r\n", "-ERR nor this\r\n"], "-ERR no\r\n"),
-            (Merge::SpreadSum, &[":1\r\n", "+OK\r\n", "-ERR no\r\n"], MISFIT_LINE),
-            (Merge::SpreadSum, &[":1\r\n", &most], MISFIT_LINE),
-            (Merge::SpreadSum, &[":1\r\n", ":1"], MISFIT_LINE),
-            (Merge::SpreadSum, &[":1\r\n", ":\r\n"], MISFIT_LINE),
-            (Merge::SpreadSum, &[":1\r\n", ":123456789012345678901234567890\r\n"], MISFIT_LINE),
-            (Merge::SpreadJoin, &["*1\r\n:1\r\n", "*0\r\n", "*1\r\n:2\r\n"], "*2\r\n:1\r\n:2\r\n"),
-            (Merge::SpreadJoin, &["*1\r\n:1\r\n", "*-1\r\n"], MISFIT_LINE),
-            (Merge::SpreadJoin, &["*1\r\n:1\r\n", "*x\r\n"], MISFIT_LINE),
-            (Merge::SpreadJoin, &["*1\r\n:1\r\n", "-ERR no\r\n"], "-ERR no\r\n"),
-            (Merge::SpreadOk, &["+OK\r\n", "+OK\r\n"], "+OK\r\n"),
-            (Merge::SpreadOk, &["+OK\r\n", "-ERR no\r\n", "+OK\r\n"], "-ERR no\r\n"),
+            (Merge::BroadcastSum, &[":1\r\n", "+OK\r\n", "-ERR no\r\n"], MISFIT_LINE),
+            (Merge::BroadcastSum, &[":1\r\n", &most], MISFIT_LINE),
+            (Merge::BroadcastSum, &[":1\r\n", ":1"], MISFIT_LINE),
+            (Merge::BroadcastSum, &[":1\r\n", ":\r\n"], MISFIT_LINE),
+            (Merge::BroadcastSum, &[":1\r\n", ":123456789012345678901234567890\r\n"], MISFIT_LINE),
+            (
+                Merge::BroadcastJoin,
+                &["*1\r\n:1\r\n", "*0\r\n", "*1\r\n:2\r\n"],
+                "*2\r\n:1\r\n:2\r\n",
+            ),
+            (Merge::BroadcastJoin, &["*1\r\n:1\r\n", "*-1\r\n"], MISFIT_LINE),
+            (Merge::BroadcastJoin, &["*1\r\n:1\r\n", "*x\r\n"], MISFIT_LINE),
+            (Merge::BroadcastJoin, &["*1\r\n:1\r\n", "-ERR no\r\n"], "-ERR no\r\n"),
+            (Merge::BroadcastOk, &["+OK\r\n", "+OK\r\n"], "+OK\r\n"),
+            (Merge::BroadcastOk, &["+OK\r\n", "-ERR no\r\n", "+OK\r\n"], "-ERR no\r\n"),
             (Merge::Pick, &["$-1\r\n", "$1\r\na\r\n", "$1\r\nb\r\n"], "$1\r\na\r\n"),
             (Merge::Pick, &["_\r\n", "_\r\n"], "_\r\n"),
         ] {

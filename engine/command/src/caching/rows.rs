@@ -48,7 +48,7 @@ commands! { CACHING;
         "key [VALUE]"
         [FAST NEEDS_UPGRADE PRIMARY_ONLY] [KEYSPACE] ["RO access"] []
         Generic "1.0.0" "O(N) in the tags" "Returns the version, times, tags, class and node of a key.";
-    "patterns" Exactly(1) Neither None SpreadOk => Store(invalidate::refuse_job),
+    "patterns" Exactly(1) Neither None BroadcastOk => Store(invalidate::refuse_job),
         ""
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE PROTOCOL_5 JOB REPORTS_PATTERNS] [KEYSPACE DANGEROUS] [] []
         Server "1.0.0" "O(N) in a sample of the keys" "Returns the size and the hits of each key pattern, and the largest keys.",
@@ -68,7 +68,7 @@ commands! { CLASS;
         "name"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE] [] [] []
         Server "1.0.0" "O(N) in all keys" "Deletes a class and keeps its keys.";
-    "class|discard" AtLeast(3) Write None SpreadSum => Store(invalidate::refuse_job),
+    "class|discard" AtLeast(3) Write None BroadcastSum => Store(invalidate::refuse_job),
         "<ALL | KEYS key [key ...]>"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB ON_REFUSED_WRITES] [] [] []
         Server "1.0.0" "O(N) in the writes" "Deletes writes that their origins have refused.",
@@ -85,12 +85,12 @@ commands! { CLASS;
         ""
         [NOSCRIPT NO_MULTI] [] [] []
         Server "1.0.0" "O(N) in the origins" "Returns the health of the origins, as this node sees it.";
-    "class|refused" AtLeast(2) Neither None SpreadOk => Store(invalidate::refuse_job),
+    "class|refused" AtLeast(2) Neither None BroadcastOk => Store(invalidate::refuse_job),
         "[COUNT count]"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE JOB ON_REFUSED_WRITES] [] [] []
         Server "1.0.0" "O(N) in the count, for each lane" "Returns the oldest writes that their origins have refused.",
         needs ReadAllKeys;
-    "class|retry" AtLeast(3) Write None SpreadSum => Store(invalidate::refuse_job),
+    "class|retry" AtLeast(3) Write None BroadcastSum => Store(invalidate::refuse_job),
         "<ALL | KEYS key [key ...]>"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB ON_REFUSED_WRITES] [] [] []
         Server "1.0.0" "O(N) in the writes" "Sends refused writes to their origins again.",
@@ -103,14 +103,14 @@ commands! { CLASS;
         "[name]"
         [NOSCRIPT NO_MULTI] [] [] []
         Server "1.0.0" "O(N) in the classes" "Returns this node's statistics of classes.";
-    "class|wait" AtLeast(3) Read None SpreadOk => Store(invalidate::refuse_job),
+    "class|wait" AtLeast(3) Read None BroadcastOk => Store(invalidate::refuse_job),
         "version [count]"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE JOB] [] [] []
         Server "1.0.0" "O(1)" "Internal: waits until all lanes have applied a version of the classes.";
 }
 
 commands! { INVALIDATE;
-    "invalidate|class" Exactly(3) Write None SpreadOk => Store(invalidate::refuse_job),
+    "invalidate|class" Exactly(3) Write None BroadcastOk => Store(invalidate::refuse_job),
         "name"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB] [KEYSPACE] [] []
         Generic "1.0.0" "O(1) for each shard" "Invalidates all keys of a class.",
@@ -123,11 +123,11 @@ commands! { INVALIDATE;
         "key [key ...]"
         [NEEDS_UPGRADE QUORUM INVALIDATES NO_VALUE] [KEYSPACE] ["RM delete"] []
         Generic "1.0.0" "O(N) in the keys" "Removes keys from the cache, but not from their origins.";
-    "invalidate|match" Exactly(3) Write None SpreadSum => Store(invalidate::refuse_job),
+    "invalidate|match" Exactly(3) Write None BroadcastSum => Store(invalidate::refuse_job),
         "pattern"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB] [KEYSPACE DANGEROUS] [] []
         Generic "1.0.0" "O(N) in all keys" "Invalidates the keys that match a pattern.";
-    "invalidate|tags" AtLeast(3) Write None SpreadOk => Store(invalidate::refuse_job),
+    "invalidate|tags" AtLeast(3) Write None BroadcastOk => Store(invalidate::refuse_job),
         "tag [tag ...]"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB] [KEYSPACE] [] []
         Generic "1.0.0" "O(1) for each tag and shard" "Invalidates all keys that have one of these tags.",

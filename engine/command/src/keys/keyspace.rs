@@ -23,15 +23,15 @@ pub type FilteredHandler = fn(&mut Context<'_>, Visible<'_>) -> Result<(), Comma
 /// Returns the `FilteredHandler` of KEYS, SCAN or RANDOMKEY, and None for all other commands.
 pub fn filtered_handler(merge: Merge) -> Option<FilteredHandler> {
     match merge {
-        Merge::SpreadJoin => Some(keys_where),
+        Merge::BroadcastJoin => Some(keys_where),
         Merge::Cursor => Some(|context, is_visible| scan_where(context, is_visible)),
         Merge::Pick => Some(random_where),
         Merge::Single
         | Merge::Together
         | Merge::Ordered
         | Merge::Sum
-        | Merge::SpreadSum
-        | Merge::SpreadOk => None,
+        | Merge::BroadcastSum
+        | Merge::BroadcastOk => None,
     }
 }
 

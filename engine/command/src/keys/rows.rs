@@ -29,7 +29,7 @@ commands! { KEYS;
     "expiretime" Exactly(2) Read First Single => Store(expiry::expiretime), "key"
         [FAST NO_VALUE] [KEYSPACE] ["RO access"] []
         Generic "7.0.0" "O(1)" "Returns the expiry of a key as a Unix time in seconds.";
-    "keys" Exactly(2) Read None SpreadJoin => Store(keyspace::keys), "pattern"
+    "keys" Exactly(2) Read None BroadcastJoin => Store(keyspace::keys), "pattern"
         [] [KEYSPACE DANGEROUS] [] [ALL_SHARDS UNORDERED]
         Generic "1.0.0" "O(N) in the keys of the database" "Lists the keys that match a pattern.";
     "move" Exactly(3) Write First Single => Store(keys::move_key), "key db"
@@ -105,17 +105,17 @@ commands! { KEYS;
         Generic "7.2.0" "O(1)" "Waits until this connection's writes are in the journals of this node and of a number of replicas.";
 
     // Whole databases
-    "dbsize" Exactly(1) Read None SpreadSum => Store(keyspace::dbsize), ""
+    "dbsize" Exactly(1) Read None BroadcastSum => Store(keyspace::dbsize), ""
         [FAST] [KEYSPACE] [] [ALL_SHARDS SUM]
         Server "1.0.0" "O(1)" "Counts the keys of the database.";
-    "flushall" AtLeast(1) Write None SpreadOk => Store(keyspace::flushall), "[ASYNC | SYNC]"
+    "flushall" AtLeast(1) Write None BroadcastOk => Store(keyspace::flushall), "[ASYNC | SYNC]"
         [] [KEYSPACE DANGEROUS] [] [ALL_SHARDS SUCCEEDED]
         Server "1.0.0" "O(N) in the keys, freed incrementally" "Deletes the keys of all databases.",
         needs AllDatabases;
-    "flushdb" AtLeast(1) Write None SpreadOk => Store(keyspace::flushdb), "[ASYNC | SYNC]"
+    "flushdb" AtLeast(1) Write None BroadcastOk => Store(keyspace::flushdb), "[ASYNC | SYNC]"
         [] [KEYSPACE DANGEROUS] [] [ALL_SHARDS SUCCEEDED]
         Server "1.0.0" "O(N) in the keys, freed incrementally" "Deletes the keys of the database.";
-    "swapdb" Exactly(3) Write None SpreadOk => Store(keyspace::swapdb), "index1 index2"
+    "swapdb" Exactly(3) Write None BroadcastOk => Store(keyspace::swapdb), "index1 index2"
         [FAST] [KEYSPACE DANGEROUS] [] []
         Server "4.0.0" "O(1)" "Swaps two databases.",
         needs NamedDatabases;

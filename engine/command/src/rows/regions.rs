@@ -21,7 +21,7 @@ commands! { REGION;
         ""
         [LOADING STALE] [] [] []
         Server "1.0.0" "O(1)" "Prints this help.";
-    "region|invalidate" Exactly(3) Write None SpreadOk => Store(refuse_job),
+    "region|invalidate" Exactly(3) Write None BroadcastOk => Store(refuse_job),
         "payload"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB] [] [] []
         Server "1.0.0" "O(1) for each tag and shard, and O(N) in all keys for patterns"
@@ -36,7 +36,7 @@ commands! { REGION;
         "name"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE] [] [] []
         Server "1.0.0" "O(1)" "Removes the link to another region.";
-    "region|status" Exactly(2) Neither None SpreadOk => Store(refuse_job),
+    "region|status" Exactly(2) Neither None BroadcastOk => Store(refuse_job),
         ""
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE JOB REPORTS_LINKS] [DANGEROUS] [] []
         Server "1.0.0" "O(N) in the lanes of the cluster" "Returns the state of the links to other regions.";

@@ -81,9 +81,9 @@ fn rows_do_not_contradict_themselves() {
                 let several = spec.keys != Keys::None && spec.keys != Keys::First;
                 assert!(several || spec.formed_keys.is_some(), "{name}");
             }
-            Merge::SpreadSum
-            | Merge::SpreadOk
-            | Merge::SpreadJoin
+            Merge::BroadcastSum
+            | Merge::BroadcastOk
+            | Merge::BroadcastJoin
             | Merge::Cursor
             | Merge::Pick => {
                 assert!(spec.keys == Keys::None && matches!(spec.run, Run::Store(_)), "{name}");

@@ -7,7 +7,7 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_message::ask::Question;
 use ringlane_message::exec_options::ExecOptions;
-use ringlane_message::gather::{Gather, Kind, Recipient, Spread};
+use ringlane_message::gather::{Broadcast, Gather, Kind, Recipient};
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::returns::Finished;
 use ringlane_resp::Version;
@@ -52,12 +52,12 @@ pub fn begin(state: &mut LaneState, to: Recipient, finished: Finished) {
 
 /// The command that a primary answers, with `count` or OK, once its keys have the classes of this version. That takes a
 /// walk over the keys, which has no deadline and begins again if shards move.
-pub fn class_wait(to: Recipient, version: u64, count: Option<usize>) -> Box<Spread> {
+pub fn class_wait(to: Recipient, version: u64, count: Option<usize>) -> Box<Broadcast> {
     let spec = table::find(b"class|wait").expect("it is in the table");
     let words = ["class".to_owned(), "wait".to_owned(), version.to_string()];
     let args =
         words.into_iter().chain(count.map(|it| it.to_string())).map(String::into_bytes).collect();
-    Box::new(Spread { to, spec, options: ExecOptions::default(), args, since: None })
+    Box::new(Broadcast { to, spec, options: ExecOptions::default(), args, since: None })
 }
 
 /// Answers the lane `from` once all lanes of this node enforce this version. A node that does not get the version in

@@ -32,7 +32,7 @@ pub(super) fn run_alone(
     let awaits_fill = flags.contains(Flags::AWAITS_FILL)
         && !(is_whole && request.spec.merge.is_by_key())
         && (flags.contains(Flags::NO_MULTI) || state.store.classes().uses(ClassUses::FILLS));
-    if request.spec.merge == Merge::SpreadJoin {
+    if request.spec.merge == Merge::BroadcastJoin {
         state.start_job(from, request, args);
     } else if flags.contains(Flags::REPORTS_LINKS) {
         report_links(state, from, request);

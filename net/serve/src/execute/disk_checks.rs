@@ -67,7 +67,7 @@ pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), C
         // and a flush at a lane port if there are no other replicas, because it would miss the keys that are still
         // loading.
         let flushes_lane = connection.session.port_kind == PortKind::Lane
-            && (call.spec.merge, data_use) == (Merge::SpreadOk, DataUse::Writes);
+            && (call.spec.merge, data_use) == (Merge::BroadcastOk, DataUse::Writes);
         call.spec.flags.contains(Flags::NO_ASYNC_LOADING)
             || (flushes_lane && nodes.as_ref().is_some_and(|it| it.copies().count() == 1))
     };

@@ -14,7 +14,7 @@ use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::{ConnectionId, Ring};
 use ringlane_locks::Waiter;
 use ringlane_message::exec_options::{ExecOptions, Mark, Outcome, Slices};
-use ringlane_message::gather::{Gather, Kind, Recipient, Spread};
+use ringlane_message::gather::{Broadcast, Gather, Kind, Recipient};
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo, client_id};
 use ringlane_message::scan;
@@ -400,7 +400,7 @@ impl LaneState {
         let is_job = spec.flags.contains(Flags::JOB);
         if is_job && !self.cluster.is_spread {
             let to = self.clients.reserve(id, true);
-            self.spread(to, spec, options, args, self.lanes_concerned(false));
+            self.broadcast(to, spec, options, args, self.lanes_concerned(false));
             return Dispatched::Done;
         }
         if is_job || (self.cluster.is_spread && !lane_port) || spec.merge == Merge::Single {
@@ -409,18 +409,18 @@ impl LaneState {
         }
         // The replication stream records a flush or SWAPDB for all lanes at once, so it must run on all of them, even
         // if it came through a lane port.
-        let is_for_all = spec.merge == Merge::SpreadOk && self.cluster.stream.is_on();
+        let is_for_all = spec.merge == Merge::BroadcastOk && self.cluster.stream.is_on();
         let lane_alone = (lane_port && !is_for_all) || self.is_alone();
         match spec.merge {
             Merge::Ordered | Merge::Sum => self.scatter_keys(call, options),
-            Merge::SpreadSum | Merge::Pick if lane_alone => {
+            Merge::BroadcastSum | Merge::Pick if lane_alone => {
                 self.execute_here(call, options);
             }
             Merge::Cursor if lane_alone && !self.cluster.is_spread && !scan::is_long(args) => {
                 self.execute_here(call, options);
             }
             // A change of whole databases must not run between the parts of a command that holds slots.
-            Merge::SpreadOk if lane_alone && !self.tasks.locks.any() => {
+            Merge::BroadcastOk if lane_alone && !self.tasks.locks.any() => {
                 self.execute_here(call, options);
             }
             // The explicit keys are in one slot, but the keys that the patterns form may not be, so the handler refuses
@@ -428,20 +428,20 @@ impl LaneState {
             Merge::Together if lane_port => {
                 self.execute_here(call, options);
             }
-            Merge::Together | Merge::SpreadOk => {
+            Merge::Together | Merge::BroadcastOk => {
                 return self.begin_coordinator(call, options, lane_alone);
             }
-            Merge::SpreadJoin => {
+            Merge::BroadcastJoin => {
                 let to = self.clients.reserve(id, true);
-                self.spread(to, spec, options, args, self.lanes_concerned(lane_alone));
+                self.broadcast(to, spec, options, args, self.lanes_concerned(lane_alone));
             }
             Merge::Cursor => {
                 let to = self.clients.reserve(id, true);
                 self.begin_scan(to, spec, options, args, lane_alone);
             }
-            Merge::SpreadSum | Merge::Pick => {
+            Merge::BroadcastSum | Merge::Pick => {
                 let to = self.clients.reserve(id, spec.merge == Merge::Pick);
-                self.spread(to, spec, options, args, self.lanes_concerned(false));
+                self.broadcast(to, spec, options, args, self.lanes_concerned(false));
             }
             Merge::Single => unreachable!("a command of one key has one lane"),
         }
@@ -459,15 +459,15 @@ impl LaneState {
                 let to = self.clients.reserve(id, true);
                 self.begin_scan(to, spec, options, args, false);
             }
-            Merge::SpreadJoin => {
+            Merge::BroadcastJoin => {
                 let to = self.clients.reserve(id, true);
                 self.begin_keys(to, options, &args[1]);
             }
-            Merge::SpreadOk | Merge::SpreadSum | Merge::Pick => {
+            Merge::BroadcastOk | Merge::BroadcastSum | Merge::Pick => {
                 // The command may be delayed, and the client's next commands must not overtake it.
                 let to = self.clients.reserve(id, true);
                 let args = args.from(0).iter().map(|arg| arg.to_vec()).collect();
-                self.run_everywhere(Box::new(Spread { to, spec, options, args, since: None }));
+                self.run_everywhere(Box::new(Broadcast { to, spec, options, args, since: None }));
             }
         }
     }
@@ -484,7 +484,7 @@ impl LaneState {
     }
 
     /// Sends the same request to each of these lanes.
-    pub fn spread(
+    pub fn broadcast(
         &mut self,
         to: Recipient,
         spec: &'static CommandSpec,
@@ -713,7 +713,7 @@ impl LaneState {
                 let is_refused = is_spread && spec.flags.contains(Flags::DENYOOM);
                 self.watchers
                     .tracking
-                    .begin_part(spec.merge == Merge::SpreadOk && !self.cluster.is_spread);
+                    .begin_part(spec.merge == Merge::BroadcastOk && !self.cluster.is_spread);
                 let ran = self.visit_store(&visit, replies, ticks, |store, host, out| {
                     if is_refused && store.refuses_writes() {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);

@@ -8,7 +8,7 @@ use ringlane_command::{Args, Merge, Reply, table};
 use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::{Answer, Answers};
-use ringlane_message::gather::{Gather, Kind, Merger, Recipient, SharedRead, Spread};
+use ringlane_message::gather::{Broadcast, Gather, Kind, Merger, Recipient, SharedRead};
 use ringlane_message::lane_message::LaneMessage;
 use ringlane_message::merge::{greatest_integer, merge_replies};
 use ringlane_message::returns::CommandOwner;
@@ -129,13 +129,13 @@ impl LaneState {
     }
 
     /// Sends an internal command to all lanes that are primaries.
-    pub fn run_on_primaries(&mut self, command: Box<Spread>) {
+    pub fn run_on_primaries(&mut self, command: Box<Broadcast>) {
         if self.cluster.is_spread {
             return self.run_everywhere(command);
         }
         let words: Vec<&[u8]> = command.args.iter().map(Vec::as_slice).collect();
         let (args, lanes) = (Args::new(&words, &[]), self.lanes_concerned(false));
-        self.spread(command.to, command.spec, command.options, args, lanes);
+        self.broadcast(command.to, command.spec, command.options, args, lanes);
     }
 
     /// Delivers a complete reply to its recipient.

@@ -81,6 +81,6 @@ pub(super) fn may_have_obstacle(spec: &CommandSpec, store: &Store, tasks: &LaneT
 
 #[inline(always)]
 fn is_always_delayed(spec: &CommandSpec) -> bool {
-    spec.merge == Merge::SpreadJoin
+    spec.merge == Merge::BroadcastJoin
         || spec.flags.intersects(Flags::BLOCKING | Flags::JOB | Flags::LONG_POLL)
 }

@@ -365,9 +365,9 @@ impl LaneState {
             Run::Store(_) if spec.flags.intersects(Flags::BLOCKING | Flags::JOB) => true,
             Run::Store(_) => match spec.merge {
                 Merge::Together | Merge::Single => target == Target::Several,
-                Merge::SpreadJoin | Merge::Cursor | Merge::Pick | Merge::SpreadOk => true,
+                Merge::BroadcastJoin | Merge::Cursor | Merge::Pick | Merge::BroadcastOk => true,
                 // Across several nodes, the command may have to restart.
-                Merge::SpreadSum => self.cluster.is_spread,
+                Merge::BroadcastSum => self.cluster.is_spread,
                 Merge::Ordered | Merge::Sum => false,
             },
             Run::Serve(_) => !spec.flags.intersects(Flags::NO_BARRIER | Flags::ANSWERS_BY_PUSH),

@@ -21,7 +21,8 @@ impl LaneState {
             return self.refuse(id, &CommandError::KeyTooLong);
         }
         let to = self.clients.reserve(id, false);
-        let gather = self.exchange.begin_gather(to, Merge::SpreadOk, options.version, pairs.len());
+        let gather =
+            self.exchange.begin_gather(to, Merge::BroadcastOk, options.version, pairs.len());
         for (part, pair) in pairs.enumerate() {
             let key_of = self.store.key(options.database, pair[0]);
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);

@@ -96,14 +96,14 @@ pub(super) fn walk(state: &mut LaneState, call: &Call<'_>, options: ExecOptions)
     }
     let scan = match spec.merge {
         Merge::Cursor => Scan::new(spec, options, args, state.lane),
-        Merge::SpreadJoin => Scan::listing(&args[1], options, state.lane),
+        Merge::BroadcastJoin => Scan::listing(&args[1], options, state.lane),
         // DBSIZE counts by scanning, because a replica's key count includes expired keys.
-        Merge::SpreadSum => Scan::counting(options, state.lane),
+        Merge::BroadcastSum => Scan::counting(options, state.lane),
         Merge::Single
         | Merge::Ordered
         | Merge::Sum
         | Merge::Together
-        | Merge::SpreadOk
+        | Merge::BroadcastOk
         | Merge::Pick => return false,
     };
     let to = state.clients.reserve(id, true);

@@ -388,9 +388,9 @@ impl LaneState {
         let options = request.options(self.config.handler_limits);
         let alone = coordinator.groups.len() == 1;
         let here = match spec.merge {
-            Merge::SpreadJoin => false, // KEYS always runs in slices.
+            Merge::BroadcastJoin => false, // KEYS always runs in slices.
             Merge::Cursor => alone && !scan::is_long(args),
-            Merge::SpreadSum | Merge::SpreadOk | Merge::Pick => alone,
+            Merge::BroadcastSum | Merge::BroadcastOk | Merge::Pick => alone,
             Merge::Single | Merge::Ordered | Merge::Sum | Merge::Together => {
                 unreachable!("it is on databases")
             }
@@ -411,15 +411,15 @@ impl LaneState {
         // keys (KEYS, SCAN).
         match spec.merge {
             Merge::Cursor => self.begin_scan(to, spec, options, args, alone),
-            Merge::SpreadJoin
-            | Merge::SpreadSum
-            | Merge::SpreadOk
+            Merge::BroadcastJoin
+            | Merge::BroadcastSum
+            | Merge::BroadcastOk
             | Merge::Pick
             | Merge::Single
             | Merge::Ordered
             | Merge::Sum
             | Merge::Together => {
-                self.spread(to, spec, options, args, self.lanes_concerned(alone));
+                self.broadcast(to, spec, options, args, self.lanes_concerned(alone));
             }
         }
         let ticks = clock::ticks().wrapping_sub(begun);

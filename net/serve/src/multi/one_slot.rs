@@ -86,7 +86,7 @@ impl BulkCommand {
             Ok(parts) if is_read && has_refusal_for_memory(&parts) => Stage::Running,
             Ok(parts) => {
                 let is_array = self.spec.merge == Merge::Ordered;
-                let merge = if is_array { Merge::SpreadJoin } else { self.spec.merge };
+                let merge = if is_array { Merge::BroadcastJoin } else { self.spec.merge };
                 self.reply.clear();
                 self.merged =
                     Merged::begin(merge, self.keys(), self.options.version, &mut self.reply);

@@ -158,7 +158,7 @@ impl Transaction {
             Run::Serve(_) => self.serves = true,
             Run::Store(_) if spec.is_on_databases() => {
                 self.on_databases = true;
-                self.scans_all_keys |= spec.merge == Merge::SpreadJoin
+                self.scans_all_keys |= spec.merge == Merge::BroadcastJoin
                     || spec.merge == Merge::Cursor && scan::is_long(args);
             }
             Run::Store(_) => match target {

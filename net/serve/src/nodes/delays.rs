@@ -77,7 +77,7 @@ impl Delays {
             {
                 &it.commands
             }
-            Work::Request(_) | Work::RemoteTransaction(_) | Work::Spread(_) => return false,
+            Work::Request(_) | Work::RemoteTransaction(_) | Work::Broadcast(_) => return false,
         };
         if let Work::Request(_) = work {
             self.clients.insert((from, parcel.requests[0].client));

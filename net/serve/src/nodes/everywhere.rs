@@ -67,7 +67,7 @@ pub fn withdraw<L>(work: Work, gathers: &mut Gathers<L>) -> Withdrawn {
     }
     gather.to = Recipient::Nobody;
     gather.remaining -= 1;
-    Withdrawn { work: whole.map(Work::Spread), gather: Some(index) }
+    Withdrawn { work: whole.map(Work::Broadcast), gather: Some(index) }
 }
 
 /// A hash of a set of epochs that does not depend on their order.
@@ -94,7 +94,7 @@ mod tests {
     use ringlane_command::Merge;
     use ringlane_io::reply_buffer::ReplyBuffer;
     use ringlane_message::exec_options::ExecOptions;
-    use ringlane_message::gather::{Gather, Spread};
+    use ringlane_message::gather::{Broadcast, Gather};
     use ringlane_resp::Version;
 
     use super::*;
@@ -115,7 +115,7 @@ mod tests {
     fn a_command_starts_again_once_however_many_parts_are_returned() {
         let to = Recipient::Place { connection: client(1), sequence: 0, barrier: true };
         let (spec, options) = (parcel(&[(1, "DBSIZE")]).requests[0].spec, ExecOptions::default());
-        let whole = Some(Box::new(Spread { to, spec, options, args: Vec::new(), since: None }));
+        let whole = Some(Box::new(Broadcast { to, spec, options, args: Vec::new(), since: None }));
         let (replies, stretches) = (ReplyBuffer::default(), vec![None; 2]);
         let kind = Kind::Replies {
             repeatable: None,
@@ -131,7 +131,7 @@ mod tests {
             parcel.requests[0].return_to = ReturnTo::Part { gather, part };
             withdraw(Work::Request(parcel), &mut gathers)
         });
-        assert!(matches!(first.work, Some(Work::Spread(_))) && second.work.is_none());
+        assert!(matches!(first.work, Some(Work::Broadcast(_))) && second.work.is_none());
         assert_eq!((second.gather, gathers.get(gather).remaining), (Some(gather), 0));
     }
 }

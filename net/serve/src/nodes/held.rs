@@ -163,7 +163,7 @@ impl HeldWork {
             output = Some(Output::BlockedNowhere(parcel.requests[0].return_to));
         }
         // A lane that returned a part of a command on all shards may be about to adopt the table, so that waits.
-        self.is_due |= !matches!(work, Work::Spread(_));
+        self.is_due |= !matches!(work, Work::Broadcast(_));
         let version = (returned != TAKEN_BACK).then_some(returned.version);
         self.push(UnroutedWork {
             has_been_routed: true,
@@ -264,13 +264,13 @@ impl HeldWork {
 
     /// A command on all shards needs a moment at which no shard moves, so its time counts from the last move.
     fn extend_while_shards_move(&mut self, held: &mut UnroutedWork, table: &Table, now: Millis) {
-        let Work::Spread(spread) = &mut held.work else { return };
+        let Work::Broadcast(broadcast) = &mut held.work else { return };
         let epochs = everywhere::all_epochs(table);
         if self.epochs.0 != epochs {
             self.epochs = (epochs, now);
         }
         held.since = held.since.max(self.epochs.1);
-        spread.since = spread.since.map(|_| held.since);
+        broadcast.since = broadcast.since.map(|_| held.since);
     }
 
     /// Fails work that has been held for too long.
@@ -278,7 +278,7 @@ impl HeldWork {
         self.timeouts += 1;
         // Some lanes may have run their parts of a command on all shards.
         let may_have_run =
-            matches!(&work, Work::Spread(it) if it.since.is_some() && it.spec.may_replicate());
+            matches!(&work, Work::Broadcast(it) if it.since.is_some() && it.spec.may_replicate());
         Output::Fail(work, if may_have_run { Failure::Unknown } else { Failure::Down })
     }
 
@@ -417,7 +417,7 @@ pub fn returning(work: Work, table: &Table, is_late: bool) -> LaneMessage {
         Work::RemoteTransaction(transaction) => {
             LaneMessage::RemoteTransactionNotHome(transaction, returned)
         }
-        Work::Spread(_) => unreachable!("a command on all shards stays at its client's lane"),
+        Work::Broadcast(_) => unreachable!("a command on all shards stays at its client's lane"),
     }
 }
 
@@ -434,7 +434,7 @@ fn forwarding(work: Work, since: Millis, router: Router<'_>) -> LaneMessage {
             router.stamp(&mut transaction.commands);
             LaneMessage::RemoteTransaction(transaction)
         }
-        Work::Spread(_) => unreachable!("a command on all shards stays at its client's lane"),
+        Work::Broadcast(_) => unreachable!("a command on all shards stays at its client's lane"),
     }
 }
 
@@ -442,14 +442,14 @@ fn running(from: LaneId, work: Work) -> Output {
     match work {
         Work::Request(parcel) => Output::RunRequest { from, parcel },
         Work::RemoteTransaction(transaction) => Output::RunTransaction { from, transaction },
-        Work::Spread(spread) => Output::RunEverywhere(spread),
+        Work::Broadcast(broadcast) => Output::RunEverywhere(broadcast),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use ringlane_message::exec_options::ExecOptions;
-    use ringlane_message::gather::{Recipient, Spread};
+    use ringlane_message::gather::{Broadcast, Recipient};
 
     use super::*;
     use crate::nodes::fixtures::{Cluster, HERE, PEER, describe, member, parcel, shard_of};
@@ -508,7 +508,7 @@ mod tests {
         let (to, options, args) = (Recipient::Nobody, ExecOptions::default(), Vec::new());
         held.hold(
             HERE,
-            Work::Spread(Box::new(Spread { to, spec, options, args, since: None })),
+            Work::Broadcast(Box::new(Broadcast { to, spec, options, args, since: None })),
             START,
         );
         assert!(route(&mut held, &mut cluster, 0, false).is_empty());

@@ -31,7 +31,7 @@
 //! | `transport.rs` | sends and receives messages over the links to peers |
 //! | `peers.rs` | the numbers of the peers |
 //! | `connectivity.rs` | decides when the links to one peer open and close |
-//! | `broadcast.rs` | published messages, and the nodes that may have missed some |
+//! | `publisher.rs` | published messages, and the nodes that may have missed some |
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
 //! | `kept_replies.rs` | long replies that stay at their owner until the client has room |
@@ -59,7 +59,6 @@
 
 pub mod adapter;
 mod blocking;
-mod broadcast;
 mod calm;
 pub mod carrier;
 mod channel;
@@ -75,6 +74,7 @@ mod in_flight;
 mod kept_replies;
 pub mod link;
 mod notes;
+mod publisher;
 
 pub mod outputs;
 mod patience;

@@ -5,7 +5,7 @@ use ringlane_cluster_core::Member;
 use ringlane_command::CommandError;
 use ringlane_command::slow::SlowCommand;
 use ringlane_io::ring::ConnectionId;
-use ringlane_message::gather::Spread;
+use ringlane_message::gather::Broadcast;
 use ringlane_message::lane_message::{LaneMessage, RemoteTransaction};
 use ringlane_message::parcel::{Parcel, ReturnTo};
 use ringlane_message::waits::UNBLOCKED;
@@ -19,7 +19,7 @@ pub enum Output {
     /// Run a transaction that the lane `from` wants answered.
     RunTransaction { from: LaneId, transaction: Box<RemoteTransaction> },
     /// Start a command on all shards again.
-    RunEverywhere(Box<Spread>),
+    RunEverywhere(Box<Broadcast>),
     /// Continue a SCAN at the lane that owns the slot of its cursor now.
     RestartScan { gather: u32 },
     /// Post a message to another lane.

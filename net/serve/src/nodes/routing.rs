@@ -94,7 +94,7 @@ impl<'a> Router<'a> {
         let route = work.route();
         // The lane that returned the work knows an epoch that this lane has not seen yet.
         let is_behind = |version: u64| {
-            if work.is_scan() || matches!(work, Work::Spread(_)) {
+            if work.is_scan() || matches!(work, Work::Broadcast(_)) {
                 version > self.table.version()
             } else {
                 route.is_some_and(|(slot, epoch)| self.table.epoch(slot) == epoch)
@@ -105,7 +105,7 @@ impl<'a> Router<'a> {
         }
         match route {
             Some((slot, _)) => self.owners.lane_of(slot),
-            None if matches!(work, Work::Spread(_)) && self.lacks_owners() => LaneId::NOBODY,
+            None if matches!(work, Work::Broadcast(_)) && self.lacks_owners() => LaneId::NOBODY,
             None => self.table.lane(),
         }
     }
@@ -115,7 +115,7 @@ impl<'a> Router<'a> {
         let Some((slot, epoch)) = work.route() else {
             return match work {
                 Work::Request(parcel) => self.route_keyless(from, &parcel.requests[0]),
-                Work::RemoteTransaction(_) | Work::Spread(_) => self.table.lane(),
+                Work::RemoteTransaction(_) | Work::Broadcast(_) => self.table.lane(),
             };
         };
         let known = self.table.epoch(slot);

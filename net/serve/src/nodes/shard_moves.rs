@@ -76,14 +76,14 @@ impl ShardMoves {
                 }
                 Err(_) => Ok(()),
             },
-            Merge::SpreadJoin | Merge::SpreadOk => {
+            Merge::BroadcastJoin | Merge::BroadcastOk => {
                 check_owners().and_then(|()| self.check_map(session, now))
             }
             Merge::Single
             | Merge::Ordered
             | Merge::Sum
             | Merge::Together
-            | Merge::SpreadSum
+            | Merge::BroadcastSum
             | Merge::Pick => Ok(()),
         }
     }

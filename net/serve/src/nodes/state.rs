@@ -14,12 +14,12 @@ use ringlane_resp::limits::{ARGS_MAX, LEGACY_ARGS_MAX};
 use ringlane_store::{Store, Supply};
 
 use crate::held_output::HeldOutput;
-use crate::nodes::broadcast::Broadcast;
 use crate::nodes::doubt::Doubt;
 use crate::nodes::everywhere;
 use crate::nodes::held::HeldWork;
 use crate::nodes::link::{Due, Links};
 use crate::nodes::patience::HELD_MS_MAX;
+use crate::nodes::publisher::Publisher;
 use crate::nodes::replica_waits::ReplicaWaits;
 use crate::nodes::replica_waits::clients::ClientWaits;
 use crate::nodes::replication::{Parts, Replication};
@@ -50,7 +50,7 @@ pub struct Nodes {
     pub(super) replica_waits: ReplicaWaits,
     pub(super) client_waits: ClientWaits,
     pub(super) script_sync: ScriptSync,
-    pub(super) broadcast: Broadcast,
+    pub(super) publisher: Publisher,
     pub(super) newer_users: NewerUsers,
     pub(super) sent_review: SentReview,
     pub(super) usage: UsageReporter,
@@ -95,7 +95,7 @@ impl Nodes {
             replica_waits: ReplicaWaits::new(lane),
             client_waits: ClientWaits::default(),
             script_sync: ScriptSync::default(),
-            broadcast: Broadcast::default(),
+            publisher: Publisher::default(),
             newer_users: NewerUsers::default(),
             sent_review: SentReview::default(),
             usage: UsageReporter::default(),
@@ -216,7 +216,7 @@ impl Nodes {
 
     /// Whether the other nodes have all messages that were published on this lane.
     pub fn has_flushed_messages(&self) -> bool {
-        self.broadcast.is_flushed(&self.table)
+        self.publisher.is_flushed(&self.table)
     }
 
     /// Returns what the primaries of this lane's replicas can evict.

@@ -6,7 +6,7 @@ use ringlane_command::keys::keyspace::{ScanRequest, scan_cursor};
 use ringlane_command::{Args, Merge};
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::Slices;
-use ringlane_message::gather::{Gathers, Recipient, Spread};
+use ringlane_message::gather::{Broadcast, Gathers, Recipient};
 use ringlane_message::lane_message::{Abandoned, RemoteTransaction};
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_store::{cursor_end, cursor_slot};
@@ -20,7 +20,7 @@ pub enum Work {
     /// A transaction whose keys are in one slot.
     RemoteTransaction(Box<RemoteTransaction>),
     /// A command on all shards.
-    Spread(Box<Spread>),
+    Broadcast(Box<Broadcast>),
 }
 
 impl Work {
@@ -30,7 +30,7 @@ impl Work {
         match self {
             Self::Request(parcel) => route_of(parcel),
             Self::RemoteTransaction(transaction) => route_of(&transaction.commands),
-            Self::Spread(_) => None,
+            Self::Broadcast(_) => None,
         }
     }
 
@@ -45,7 +45,7 @@ impl Work {
             Self::RemoteTransaction(_) => {
                 self.route().is_none_or(|(slot, _)| test(Shard::of(slot)))
             }
-            Self::Spread(_) => true,
+            Self::Broadcast(_) => true,
         }
     }
 
@@ -54,7 +54,7 @@ impl Work {
         match self {
             Self::Request(parcel) => Some(parcel),
             Self::RemoteTransaction(transaction) => Some(&transaction.commands),
-            Self::Spread(_) => None,
+            Self::Broadcast(_) => None,
         }
     }
 
@@ -62,7 +62,7 @@ impl Work {
         match self {
             Self::Request(parcel) => Some(parcel),
             Self::RemoteTransaction(transaction) => Some(&mut transaction.commands),
-            Self::Spread(_) => None,
+            Self::Broadcast(_) => None,
         }
     }
 
@@ -70,7 +70,7 @@ impl Work {
     pub fn return_to(&self) -> Option<ReturnTo> {
         match self {
             Self::Request(parcel) => Some(parcel.requests[0].return_to),
-            Self::RemoteTransaction(_) | Self::Spread(_) => None,
+            Self::RemoteTransaction(_) | Self::Broadcast(_) => None,
         }
     }
 
@@ -82,7 +82,7 @@ impl Work {
     pub fn blocking_timeout(&self) -> Option<Timeout> {
         match self {
             Self::Request(parcel) => blocking::timeout(parcel),
-            Self::RemoteTransaction(_) | Self::Spread(_) => None,
+            Self::RemoteTransaction(_) | Self::Broadcast(_) => None,
         }
     }
 
@@ -91,7 +91,7 @@ impl Work {
         match self {
             Self::Request(parcel) => parcel.held_since,
             Self::RemoteTransaction(transaction) => transaction.commands.held_since,
-            Self::Spread(spread) => spread.since,
+            Self::Broadcast(broadcast) => broadcast.since,
         }
     }
 
@@ -108,7 +108,7 @@ impl Work {
                 ReturnTo::Slice { .. } => None,
             },
             Self::RemoteTransaction(transaction) => coordinated(transaction.coordinator),
-            Self::Spread(spread) => client_of(spread.to),
+            Self::Broadcast(broadcast) => client_of(broadcast.to),
         }
     }
 
@@ -119,7 +119,7 @@ impl Work {
             Self::RemoteTransaction(transaction) => {
                 abandoned.remote_transaction == Some(transaction.coordinator)
             }
-            Self::Spread(_) => false,
+            Self::Broadcast(_) => false,
         }
     }
 }

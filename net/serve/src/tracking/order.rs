@@ -26,7 +26,7 @@ impl LaneState {
             usage.reads |= spec.access == Access::Read || spec.runs_script();
             // A script does not count, although it may flush. The flush may be another client's, which has to precede
             // the script's reply, and it is repeated behind that reply in any case.
-            usage.flushes |= spec.merge == Merge::SpreadOk;
+            usage.flushes |= spec.merge == Merge::BroadcastOk;
             // In RESP2, a client reads pushes only while it is subscribed.
             usage.is_floor |= is_resp2
                 || matches!(spec.run, Run::Serve(ServeCommand::Hello))

@@ -4,7 +4,7 @@ use ringlane_base::wire::bytes_of;
 use ringlane_cluster_copies::Level;
 use ringlane_command::table;
 use ringlane_message::exec_options::ExecOptions;
-use ringlane_message::gather::{Recipient, Spread};
+use ringlane_message::gather::{Broadcast, Recipient};
 
 use crate::lane::state::LaneState;
 
@@ -16,7 +16,7 @@ pub(super) fn send_round(state: &mut LaneState) {
         if state.cluster.is_spread && round.has_items() { Level::Quorum } else { Level::Async };
     let options = ExecOptions { level, ..ExecOptions::default() };
     let args = vec![b"region".to_vec(), b"invalidate".to_vec(), bytes_of(&round)];
-    state.run_on_primaries(Box::new(Spread {
+    state.run_on_primaries(Box::new(Broadcast {
         to: Recipient::Round(id),
         spec,
         options,

@@ -37,9 +37,9 @@ fn arguments_per_key(spec: &CommandSpec) -> Option<usize> {
         Merge::Together if spec.overwrites_pairs() => Some(2),
         Merge::Together
         | Merge::Single
-        | Merge::SpreadSum
-        | Merge::SpreadOk
-        | Merge::SpreadJoin
+        | Merge::BroadcastSum
+        | Merge::BroadcastOk
+        | Merge::BroadcastJoin
         | Merge::Cursor
         | Merge::Pick => None,
     }

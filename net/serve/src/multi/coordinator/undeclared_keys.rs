@@ -231,10 +231,12 @@ impl LaneState {
         let to = Recipient::Step { coordinator: index };
         let here = match spec.merge {
             Merge::Cursor => lanes == 1 && !scan::is_long(words),
-            Merge::SpreadSum | Merge::SpreadOk | Merge::Pick => lanes == 1,
-            Merge::SpreadJoin | Merge::Single | Merge::Ordered | Merge::Sum | Merge::Together => {
-                false
-            }
+            Merge::BroadcastSum | Merge::BroadcastOk | Merge::Pick => lanes == 1,
+            Merge::BroadcastJoin
+            | Merge::Single
+            | Merge::Ordered
+            | Merge::Sum
+            | Merge::Together => false,
         };
         if here {
             let mut reply = ReplyBuffer::default();
@@ -250,7 +252,7 @@ impl LaneState {
         if spec.merge == Merge::Cursor {
             self.begin_scan(to, spec, options, words, lanes == 1);
         } else {
-            self.spread(to, spec, options, words, self.lanes_concerned(false));
+            self.broadcast(to, spec, options, words, self.lanes_concerned(false));
         }
         false
     }

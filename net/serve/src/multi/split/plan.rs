@@ -186,9 +186,9 @@ fn pieces_of(request: &Request) -> usize {
 /// Each piece is a command of its own, so that of an MGET has an array as its reply.
 fn merge_of(request: &Request) -> Merge {
     if request.spec.overwrites_pairs() {
-        Merge::SpreadOk
+        Merge::BroadcastOk
     } else if request.spec.merge == Merge::Ordered {
-        Merge::SpreadJoin
+        Merge::BroadcastJoin
     } else {
         request.spec.merge
     }

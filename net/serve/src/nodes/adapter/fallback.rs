@@ -233,6 +233,6 @@ fn send(state: &mut LaneState, mut work: Work, to: LaneId) {
         Work::RemoteTransaction(it) => {
             Output::Post { to, message: LaneMessage::RemoteTransaction(it) }
         }
-        Work::Spread(_) => unreachable!("a command on all shards has no replica"),
+        Work::Broadcast(_) => unreachable!("a command on all shards has no replica"),
     });
 }

@@ -77,7 +77,9 @@ pub(super) fn delay(nodes: &mut Nodes, from: LaneId, message: LaneMessage) -> Op
         LaneMessage::RemoteTransaction(it) => {
             match nodes.held.delay(from, Work::RemoteTransaction(it), nodes.now)? {
                 Work::RemoteTransaction(it) => Some(LaneMessage::RemoteTransaction(it)),
-                Work::Request(_) | Work::Spread(_) => unreachable!("the work comes back unchanged"),
+                Work::Request(_) | Work::Broadcast(_) => {
+                    unreachable!("the work comes back unchanged")
+                }
             }
         }
         other => Some(other),

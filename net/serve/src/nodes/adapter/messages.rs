@@ -1,17 +1,17 @@
-//! This file connects `Broadcast` to the lane.
+//! This file connects `Publisher` to the lane.
 
 use ringlane_base::LaneId;
 use ringlane_message::notes::{Message, Signal};
 
 use crate::lane::state::LaneState;
-use crate::nodes::broadcast::{Broadcast, Parts};
+use crate::nodes::publisher::{Parts, Publisher};
 
 /// Sends a message that was published on this node to the others. In the layout `single` all subscribers are on the
 /// primary.
 #[inline]
 pub fn send_to_other_nodes(state: &mut LaneState, message: &Message) {
     if state.cluster.nodes.as_ref().is_some_and(|it| !it.is_single()) {
-        with_broadcast(state, |broadcast, parts| broadcast.send(message, parts));
+        with_publisher(state, |publisher, parts| publisher.send(message, parts));
     }
 }
 
@@ -19,21 +19,21 @@ pub fn on_signal(state: &mut LaneState, from: LaneId, signal: Signal) {
     match signal {
         Signal::Mark { is_idle } => {
             if is_idle {
-                with_broadcast(state, |broadcast, _| broadcast.on_sender_idle(from));
+                with_publisher(state, |publisher, _| publisher.on_sender_idle(from));
             }
             state.answer_mark(from);
         }
         Signal::Passed => {
-            with_broadcast(state, |broadcast, parts| broadcast.on_passed(from, parts));
+            with_publisher(state, |publisher, parts| publisher.on_passed(from, parts));
         }
         Signal::Pause(load) => state.watchers.backpressure.pause(from, load),
         Signal::Resume(load) => state.watchers.backpressure.resume(from, load),
     }
 }
 
-pub(super) fn with_broadcast(
+pub(super) fn with_publisher(
     state: &mut LaneState,
-    step: impl FnOnce(&mut Broadcast, &mut Parts<'_>),
+    step: impl FnOnce(&mut Publisher, &mut Parts<'_>),
 ) {
     let Some(nodes) = state.cluster.nodes.as_deref_mut() else { return };
     let mut parts = Parts {
@@ -43,17 +43,17 @@ pub(super) fn with_broadcast(
         queues: state.watchers.pubsub.queues_mut(),
         now: nodes.now,
     };
-    step(&mut nodes.broadcast, &mut parts);
+    step(&mut nodes.publisher, &mut parts);
 }
 
 /// Runs after the turn's messages have been written to the links.
 #[inline]
 pub(super) fn follow_links(state: &mut LaneState) {
     if let Some(nodes) = state.cluster.nodes.as_deref_mut()
-        && nodes.broadcast.has_backlog()
+        && nodes.publisher.has_backlog()
         && !nodes.speaks(6)
     {
         let queues = state.watchers.pubsub.queues_mut();
-        nodes.broadcast.follow_links(|peer| nodes.transport.waiting_bytes(peer), queues);
+        nodes.publisher.follow_links(|peer| nodes.transport.waiting_bytes(peer), queues);
     }
 }

@@ -56,7 +56,7 @@ impl LaneState {
             Output::RunTransaction { from, transaction } => {
                 self.on_remote_transaction(from, transaction);
             }
-            Output::RunEverywhere(spread) => self.run_everywhere(spread),
+            Output::RunEverywhere(broadcast) => self.run_everywhere(broadcast),
             Output::RestartScan { gather } => self.restart_scan(gather),
             Output::Post { to, message } => {
                 if let LaneMessage::Requests(parcel) = &message {
@@ -100,7 +100,7 @@ impl LaneState {
         if let Some(nodes) = &mut self.cluster.nodes {
             nodes.unknown += u64::from(failure == Failure::Unknown);
         }
-        let is_job = matches!(&work, Work::Spread(it) if it.spec.flags.contains(Flags::JOB));
+        let is_job = matches!(&work, Work::Broadcast(it) if it.spec.flags.contains(Flags::JOB));
         let error = if is_job { Failure::Incomplete.error() } else { failure.error() };
         refuse_work(self, work, &error);
     }
@@ -151,10 +151,10 @@ fn refuse_work(state: &mut LaneState, work: Work, error: &CommandError) {
         Work::RemoteTransaction(transaction) => {
             state.fail_remote_transaction(&transaction, error);
         }
-        Work::Spread(spread) => {
+        Work::Broadcast(broadcast) => {
             let mut reply = ReplyBuffer::default();
-            RespReply::new(&mut reply, spread.options.version).error_line(error);
-            state.fill(spread.to, &reply, reply.whole());
+            RespReply::new(&mut reply, broadcast.options.version).error_line(error);
+            state.fill(broadcast.to, &reply, reply.whole());
         }
     }
 }

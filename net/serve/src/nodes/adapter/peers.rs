@@ -15,11 +15,11 @@ use smallvec::SmallVec;
 
 use crate::lane::state::LaneState;
 use crate::nodes::adapter::lag;
-use crate::nodes::adapter::messages::{self, with_broadcast};
-use crate::nodes::broadcast::Broadcast;
+use crate::nodes::adapter::messages::{self, with_publisher};
 use crate::nodes::in_flight::{Received, is_of_peer, with_peer};
 use crate::nodes::outputs::Failure;
 use crate::nodes::peers::Peer;
+use crate::nodes::publisher::Publisher;
 use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
@@ -136,7 +136,7 @@ impl LaneState {
             Received::Fetched(reply) => self.exchange.mailer.post_answers(from, reply),
             Received::Publish(message) => {
                 if nodes.speaks(6) {
-                    nodes.broadcast.on_message(from, &message);
+                    nodes.publisher.on_message(from, &message);
                 }
                 self.publish_of_other_node(message);
             }
@@ -219,7 +219,7 @@ impl LaneState {
                 self.exchange.mailer.post(peer, LaneMessage::ScriptUpdate(update));
             }
         }
-        with_broadcast(self, |broadcast, parts| broadcast.on_link_opened(peer, parts));
+        with_publisher(self, |publisher, parts| publisher.on_link_opened(peer, parts));
         self.apply_outputs(outputs);
     }
 
@@ -255,7 +255,7 @@ impl LaneState {
         cluster_state.report(tick.reports);
         tick.unreachable.into_iter().for_each(|peer| self.lose_peer(peer));
         tick.idle.into_iter().for_each(|peer| self.offer_to_close(peer));
-        with_broadcast(self, Broadcast::tick);
+        with_publisher(self, Publisher::tick);
         let Some(nodes) = &mut self.cluster.nodes else { return };
         let Some(topology) = nodes.table.topology() else { return };
         let (peers, maxmemory) = (nodes.transport.peers(), self.config.live.maxmemory);
@@ -316,7 +316,7 @@ impl LaneState {
         self.tasks.deferred.forget(peer);
         self.tasks.returned_transactions.on_peer_lost(peer);
         self.clients.offers.forget(peer);
-        with_broadcast(self, |broadcast, parts| broadcast.on_peer_lost(peer, parts));
+        with_publisher(self, |publisher, parts| publisher.on_peer_lost(peer, parts));
         self.watchers.backpressure.on_peer_lost(peer);
         self.watchers.tracking.on_peer_lost(peer);
         self.cluster.regions.on_peer_lost(peer);

@@ -10,7 +10,7 @@ use ringlane_command::{Args, CommandError, Flags};
 use ringlane_io::clock;
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::exec_options::Slices;
-use ringlane_message::gather::{Kind, Recipient, Spread};
+use ringlane_message::gather::{Broadcast, Kind, Recipient};
 use ringlane_message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Returned, Settle};
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
 use ringlane_message::waits::Unblock;
@@ -24,10 +24,10 @@ use crate::documents::barrier;
 use crate::lane::state::{LaneBudget, LaneCluster, LaneConfig, LaneState};
 use crate::nodes::adapter::fallback;
 use crate::nodes::adapter::lag::exchange_lag;
-use crate::nodes::adapter::messages::with_broadcast;
-use crate::nodes::broadcast::Broadcast;
+use crate::nodes::adapter::messages::with_publisher;
 use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
+use crate::nodes::publisher::Publisher;
 use crate::nodes::replication::Parts;
 use crate::nodes::routing::Router;
 use crate::nodes::state::args_max;
@@ -135,7 +135,7 @@ impl LaneState {
         if has_new_layout {
             nodes.unconfirmed = Default::default();
         }
-        with_broadcast(self, Broadcast::follow_table);
+        with_publisher(self, Publisher::follow_table);
         if is_new_identity && old_layout.is_some() && !has_single {
             // The other nodes forget what the former identity has missed.
             self.on_messages_lost(None);
@@ -274,22 +274,22 @@ impl LaneState {
     }
 
     /// Has each owner run its part of a command on all shards. The command is held while a shard has no owner.
-    pub fn run_everywhere(&mut self, mut spread: Box<Spread>) {
+    pub fn run_everywhere(&mut self, mut broadcast: Box<Broadcast>) {
         let Some(nodes) = &mut self.cluster.nodes else { return };
-        if spread.since.is_some_and(|since| held::is_overdue(since, &nodes.table, nodes.now)) {
-            let output = nodes.held.give_up(Work::Spread(spread));
+        if broadcast.since.is_some_and(|since| held::is_overdue(since, &nodes.table, nodes.now)) {
+            let output = nodes.held.give_up(Work::Broadcast(broadcast));
             return self.apply_output(output);
         }
         let Some(parts) = everywhere::parts(&nodes.table, &self.cluster.owners) else {
-            return self.hold(self.lane, Work::Spread(spread));
+            return self.hold(self.lane, Work::Broadcast(broadcast));
         };
-        spread.since.get_or_insert(nodes.now);
-        let Spread { to, spec, options, .. } = *spread;
-        let words = spread.args.clone();
+        broadcast.since.get_or_insert(nodes.now);
+        let Broadcast { to, spec, options, .. } = *broadcast;
+        let words = broadcast.args.clone();
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let gather = self.exchange.begin_gather(to, spec, options.version, parts.len());
         if let Kind::Replies { whole, .. } = &mut self.exchange.gathers.get(gather).kind {
-            *whole = Some(spread);
+            *whole = Some(broadcast);
         }
         for (part, (lane, epochs)) in parts.into_iter().enumerate() {
             let return_to = ReturnTo::Part { gather, part: part as u32 };
@@ -547,22 +547,22 @@ fn check_again(state: &mut LaneState, held: &mut held::UnroutedWork) -> Result<(
     match held.work_of(state.lane) {
         Some(Work::Request(parcel)) => check::held(state, parcel),
         Some(Work::RemoteTransaction(transaction)) => check::held(state, &mut transaction.commands),
-        Some(Work::Spread(spread)) => {
-            let Recipient::Place { connection, sequence, .. } = spread.to else { return Ok(()) };
+        Some(Work::Broadcast(broadcast)) => {
+            let Recipient::Place { connection, sequence, .. } = broadcast.to else { return Ok(()) };
             // CLASS WAIT is the server's own, and follows a change that has been made.
-            if spread.spec.flags.contains(Flags::ADMIN) {
+            if broadcast.spec.flags.contains(Flags::ADMIN) {
                 return Ok(());
             }
             let request = Request::new(
                 ReturnTo::Place { connection, sequence },
-                spread.spec,
+                broadcast.spec,
                 None,
-                spread.options,
+                broadcast.options,
             );
-            let words: Vec<&[u8]> = spread.args.iter().map(Vec::as_slice).collect();
+            let words: Vec<&[u8]> = broadcast.args.iter().map(Vec::as_slice).collect();
             let mut parcel = Parcel::of_one(request, Args::new(&words, &[]));
             check::held(state, &mut parcel)?;
-            spread.options.user = parcel.requests[0].user();
+            broadcast.options.user = parcel.requests[0].user();
             Ok(())
         }
         None => Ok(()),

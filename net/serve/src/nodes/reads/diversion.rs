@@ -118,7 +118,7 @@ fn refuse_part(stats: &mut LaneStats, lane: LaneId, work: Work) -> Result<Option
             parcel.clear_requests();
             Ok(Some(Output::Deliver { to: lane, parcel }))
         }
-        Work::Request(_) | Work::RemoteTransaction(_) | Work::Spread(_) => Err(work),
+        Work::Request(_) | Work::RemoteTransaction(_) | Work::Broadcast(_) => Err(work),
     }
 }
 
@@ -197,13 +197,21 @@ fn send(
                 Output::Post { to, message: LaneMessage::RemoteTransaction(transaction) }
             }))
         }
-        (Work::Spread(spread), _)
-            if spread.spec.merge == Merge::SpreadSum
-                && may_be_stale(spread.spec, Args::new(&[spread.spec.name.as_bytes()], &[]))
-                && spread.options.level == Level::Async
+        (Work::Broadcast(broadcast), _)
+            if broadcast.spec.merge == Merge::BroadcastSum
+                && may_be_stale(
+                    broadcast.spec,
+                    Args::new(&[broadcast.spec.name.as_bytes()], &[]),
+                )
+                && broadcast.options.level == Level::Async
                 && has_all() =>
         {
-            begin_scan(exchange, replica_reads, spread.to, Scan::counting(spread.options, from));
+            begin_scan(
+                exchange,
+                replica_reads,
+                broadcast.to,
+                Scan::counting(broadcast.options, from),
+            );
             Ok(None)
         }
         (work, _) => Err(work),

@@ -547,9 +547,9 @@ impl Pair {
             let (spec, inner) = self.random_words();
             let of_all_lanes = matches!(
                 spec.merge,
-                Merge::SpreadSum
-                    | Merge::SpreadOk
-                    | Merge::SpreadJoin
+                Merge::BroadcastSum
+                    | Merge::BroadcastOk
+                    | Merge::BroadcastJoin
                     | Merge::Cursor
                     | Merge::Pick
             );

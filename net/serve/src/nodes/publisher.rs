@@ -27,7 +27,7 @@ const RETURN_MS_MAX: u64 = 2000;
 /// How many marks are sent for the bytes of a full queue, at most.
 const MARKS_PER_QUEUE: usize = 16;
 
-/// The parts of the lane that `Broadcast` works with.
+/// The parts of the lane that `Publisher` works with.
 pub struct Parts<'a> {
     pub table: &'a Table,
     pub peers: &'a Peers,
@@ -37,7 +37,7 @@ pub struct Parts<'a> {
 }
 
 #[derive(Default)]
-pub struct Broadcast {
+pub struct Publisher {
     recipients: BTreeMap<LaneId, Recipient>,
     /// The peers that have sent messages since they were last idle. More may wait in their buffers.
     senders: BTreeMap<LaneId, Sender>,
@@ -67,7 +67,7 @@ struct Sender {
     lost_at: Option<Millis>,
 }
 
-impl Broadcast {
+impl Publisher {
     /// Takes the nodes of a new table. One that has restarted has lost its subscribers anyway.
     pub fn follow_table(&mut self, parts: &mut Parts<'_>) {
         let is_alive = |member| parts.table.topology().is_some_and(|it| !it.is_gone(member));
