@@ -462,7 +462,7 @@ pub(crate) fn room_beside_lanes(memory: &NodeMemory, maxmemory: u64, policy: Pol
     limit.saturating_sub(taken).max(OWN_PARTS * own).saturating_sub(beside)
 }
 
-/// The most that the transactions and watches of a lane's clients may take, wherever the connections have gathered.
+/// The most that the transactions and watches of a lane's clients may take, however the connections are placed.
 pub fn room_for_queues(memory: &NodeMemory) -> usize {
     let budget = memory.budget();
     if budget == 0 { usize::MAX } else { budget - budget / LANES_PART_MIN }

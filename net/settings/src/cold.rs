@@ -36,7 +36,7 @@ pub struct TestValues {
     pub compressed: bool,
     /// Strings are spilled after each command.
     pub cold: bool,
-    /// Lanes take guest turns at any load, and connections do not gather.
+    /// Lanes take guest turns at any load, and connections are not consolidated.
     pub guests: bool,
 }
 

@@ -266,7 +266,7 @@ settings! {
     HotCopies "hot-copies" Lanes Live Flag, Fixed("yes"),
         "Lets the reads of a frequently read string share lookups, or in the layout `spread` use short-lived copies on other lanes, so that one hot key does not overload its lane";
     ConsolidateLanes "consolidate-lanes" Lanes Live Flag, Fixed("yes"),
-        "At light load, gathers the connections on few lanes and lets those do the work of sleeping lanes, which saves waking their threads. It has no effect in the layout `spread`";
+        "At light load, consolidates the connections on few lanes and lets those do the work of sleeping lanes, which saves waking their threads. It has no effect in the layout `spread`";
     Advertise "advertise" Lanes Live Choice(|| vec!["auto", "lanes", "node", "off"]), Fixed("auto"),
         "Selects how the server presents itself at the main port. With `auto` it appears as a standalone server, but gives cluster clients each lane as a primary with its own port. With `lanes` every client sees that cluster. With `node` clients see a cluster in which each node is one primary. With `off` the CLUSTER commands are refused";
 

@@ -206,18 +206,18 @@ def test_a_full_cache_withstands(cache, place, demand, transport, identity):
         assert cold.stats(cache.client)["cold_hits"] > 0
 
 
-def test_gathered_transactions_share_the_memory_of_all_lanes():
+def test_consolidated_transactions_share_the_memory_of_all_lanes():
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(Server(lanes=16, maxmemory="256mb", requirepass=PASSWORD))
         client = stack.enter_context(connect(server.port))
         connections = [stack.enter_context(Resp(server.port)) for _ in range(16)]
 
-        def have_gathered():
+        def are_consolidated():
             for connection in connections:
                 connection.ask((b"PING\r\n", b"+PONG\r\n"))
             return max(lane["connections"] for lane in lanes(client)) >= len(connections)
 
-        until(have_gathered)
+        until(are_consolidated)
         # A connection cannot move after MULTI, and all transactions are queued before one runs.
         transactions = [transaction(Resp, number) for number in range(len(connections))]
         for step in (slice(1), slice(1, -1), slice(-1, None)):

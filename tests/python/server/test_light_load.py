@@ -1,4 +1,4 @@
-"""At light load, connections gather on few lanes, and those do the work of the sleeping ones."""
+"""At light load, connections are consolidated on few lanes, and those do the work of the sleeping ones."""
 
 import contextlib
 import random
@@ -17,7 +17,7 @@ from support.nodes import connect as connect_to_node
 from support.server import Server
 
 LANES = 4
-GATHERED_PER_LANE_MAX = 256
+CONSOLIDATED_PER_LANE_MAX = 256
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ def test_sleeping_lanes_are_not_woken_unless_the_setting_is_off(client, connect)
 
 def test_connections_beyond_a_lanes_number_move_with_their_unfinished_commands(client, connect):
     ends = []
-    for number in range(GATHERED_PER_LANE_MAX + 4):
+    for number in range(CONSOLIDATED_PER_LANE_MAX + 4):
         ends.append(connect())
         ends[-1].sendall(b"*2\r\n$4\r\nECHO\r\n$4\r\n%03d" % number)
     until(lambda: max(of_lanes(client, "front_connections")) < 140)
@@ -75,7 +75,7 @@ def test_connections_beyond_a_lanes_number_move_with_their_unfinished_commands(c
         assert end.recv(100) == b"$4\r\n%03d!\r\n" % number
 
 
-def test_pipelines_that_never_end_gather_and_keep_their_order(client, connect):
+def test_pipelines_that_never_end_are_consolidated_and_keep_their_order(client, connect):
     client.config_set("consolidate-lanes", "no")
     ends, is_over = [connect() for _ in range(7)], threading.Event()
     until(lambda: min(of_lanes(client, "front_connections")) > 0)

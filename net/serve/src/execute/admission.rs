@@ -97,7 +97,7 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
         // `Reason::Messages`
         state.watchers.backpressure.is_on() => state.park_for_messages(call);
         // Waits until the connection has moved to another lane.
-        matches!(call.spec.run, Run::Serve(_)) && state.light_load.gathers() => disperse(state, call);
+        matches!(call.spec.run, Run::Serve(_)) && state.light_load.consolidates() => disperse(state, call);
     }
 }
 

@@ -1,5 +1,5 @@
 //! This module measures the load of a lane's thread, and decides from it whether the lane takes part in guest turns and
-//! gathers connections (`docs/decisions/light-load.md`). `turn/guests.rs` and `turn/moves.rs` act on that.
+//! consolidates connections (`docs/decisions/light-load.md`). `turn/guests.rs` and `turn/moves.rs` act on that.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ use ringlane_io::ring::TICK_MS;
 use ringlane_settings::LiveSettings;
 
 use crate::lane::widening::{Tick, Widening};
-use crate::shared::gathering::{CALM_PERCENT, Gathering, Load};
+use crate::shared::consolidation::{CALM_PERCENT, Consolidation, Load};
 
 /// The CPU usage at which a thread is saturated, if requests wait for its turns. While connections are spread, it then
 /// counts as busy until its usage falls below `CALM_PERCENT`.
@@ -92,7 +92,7 @@ impl LightLoad {
     }
 
     #[inline]
-    pub fn gathers(&self) -> bool {
+    pub fn consolidates(&self) -> bool {
         self.is_on && self.is_by_load()
     }
 
@@ -130,7 +130,7 @@ impl LightLoad {
 
     /// Records a sample of the lane's load, and returns true, unless the last one is too recent. The lane is saturated from
     /// the second consecutive sample at a threshold on.
-    pub fn sample(&mut self, lane: LaneId, totals: Totals, gathering: &Gathering) -> bool {
+    pub fn sample(&mut self, lane: LaneId, totals: Totals, consolidation: &Consolidation) -> bool {
         let passed_us = totals.now_us.saturating_sub(self.sampled.now_us);
         if passed_us < SAMPLE_US_MIN {
             return false;
@@ -148,8 +148,8 @@ impl LightLoad {
         let is_saturated = std::mem::replace(&mut self.is_high, is_high) && is_high;
         let load =
             Load { commands_per_second: commands * 1_000_000 / passed_us, percent, is_saturated };
-        gathering.publish(lane, load, used_us);
-        self.is_busy = gathering.lanes() > 1
+        consolidation.publish(lane, load, used_us);
+        self.is_busy = consolidation.lanes() > 1
             && (is_saturated || ((self.is_busy || self.was_saturated) && percent >= CALM_PERCENT));
         self.was_saturated = is_saturated;
         true
@@ -161,11 +161,15 @@ impl LightLoad {
     }
 
     /// Changes the number of lanes in use if a trial begins or fails. The first lane calls this after each sample.
-    pub fn try_lanes(&mut self, gathering: &Gathering, idle_percent: u64, lanes: usize) {
-        let tick =
-            Tick { load: gathering.load(), idle_percent, lanes_in_use: gathering.lanes(), lanes };
+    pub fn try_lanes(&mut self, consolidation: &Consolidation, idle_percent: u64, lanes: usize) {
+        let tick = Tick {
+            load: consolidation.load(),
+            idle_percent,
+            lanes_in_use: consolidation.lanes(),
+            lanes,
+        };
         if let Some(lanes_in_use) = self.widening.step(tick) {
-            gathering.set_lanes(lanes_in_use);
+            consolidation.set_lanes(lanes_in_use);
         }
     }
 
@@ -183,8 +187,8 @@ mod tests {
 
     #[test]
     fn a_lane_is_saturated_once_requests_keep_waiting_and_busy_only_beside_other_lanes() {
-        let (mut load, gathering, mut totals) =
-            (LightLoad::new(Mode::ByLoad), Gathering::new(6), Totals::default());
+        let (mut load, consolidation, mut totals) =
+            (LightLoad::new(Mode::ByLoad), Consolidation::new(6), Totals::default());
         load.is_on = true;
         for (percent, turn_us, backlog, lanes, is_saturated, is_busy) in [
             (100, 100, 0, 1, false, false),
@@ -208,11 +212,11 @@ mod tests {
             totals.turns += 1000 * percent / turn_us;
             totals.commands += 7;
             load.note_backlog(1000 * backlog);
-            gathering.set_lanes(lanes);
-            assert!(load.sample(LaneId(0), totals, &gathering));
+            consolidation.set_lanes(lanes);
+            assert!(load.sample(LaneId(0), totals, &consolidation));
             let expected = Load { commands_per_second: 70, percent: 0, is_saturated };
             assert_eq!(
-                (gathering.load(), load.is_busy()),
+                (consolidation.load(), load.is_busy()),
                 (expected, is_busy),
                 "at {}",
                 totals.now_us
@@ -222,12 +226,12 @@ mod tests {
 
     #[test]
     fn lasting_saturation_doubles_the_lanes_with_each_tick_once_cores_are_free() {
-        let (mut load, gathering) = (LightLoad::new(Mode::ByLoad), Gathering::new(6));
+        let (mut load, consolidation) = (LightLoad::new(Mode::ByLoad), Consolidation::new(6));
         let saturated = Load { commands_per_second: 1000, percent: 100, is_saturated: true };
-        gathering.publish(LaneId(0), saturated, 0);
+        consolidation.publish(LaneId(0), saturated, 0);
         for (idle_percent, lanes) in [(0, 1), (49, 1), (500, 2), (500, 4), (500, 6), (500, 6)] {
-            load.try_lanes(&gathering, idle_percent, 6);
-            assert_eq!(gathering.lanes(), lanes, "with {idle_percent}% idle");
+            load.try_lanes(&consolidation, idle_percent, 6);
+            assert_eq!(consolidation.lanes(), lanes, "with {idle_percent}% idle");
         }
     }
 }

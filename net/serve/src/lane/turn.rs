@@ -535,7 +535,7 @@ impl Lane {
     }
 
     /// Starts accepting on a listener. The kernel gives new connections to the lane that began first, and they should
-    /// gather on the first lane, so the other lanes begin on the main port a tick later.
+    /// be consolidated on the first lane, so the other lanes begin on the main port a tick later.
     fn begin_accepting(&mut self, listener_index: u32) {
         let is_shared =
             self.listeners.listeners[listener_index as usize].port_kind == PortKind::Main;

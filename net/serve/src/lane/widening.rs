@@ -2,7 +2,7 @@
 //! Each such step is a *trial*: it needs a free core, and it is undone unless it raises the rate of commands. The first lane
 //! runs it with each tick.
 
-use crate::shared::gathering::Load;
+use crate::shared::consolidation::Load;
 
 /// A core counts as free if this percentage of it is.
 const FREE_PERCENT_MIN: u64 = 50;
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_stay_gathered_while_no_request_waits() {
+    fn connections_stay_consolidated_while_no_request_waits() {
         assert!(run(64, 0, |_, _| (1000, false)).iter().all(|it| *it == 1));
     }
 

@@ -14,12 +14,12 @@
 pub mod alerts;
 pub mod census;
 pub mod cluster_state;
+pub mod consolidation;
 pub mod delayed_flush;
 pub mod denials;
 pub mod directory;
 pub mod documents;
 pub mod free_cores;
-pub mod gathering;
 pub mod http_numbers;
 pub mod inbox;
 pub mod lag;

@@ -28,10 +28,10 @@ use ringlane_tracking::TrackingCounts;
 use crate::shared::alerts::SharedAlerts;
 use crate::shared::census::ConnectionCensus;
 use crate::shared::cluster_state::SharedClusterState;
+use crate::shared::consolidation::Consolidation;
 use crate::shared::delayed_flush::DelayedFlush;
 use crate::shared::denials::Denials;
 use crate::shared::free_cores::FreeCores;
-use crate::shared::gathering::Gathering;
 use crate::shared::http_numbers::HttpNumbers;
 use crate::shared::inbox::{Inbox, Message};
 use crate::shared::layout_refusals::LayoutRefusals;
@@ -125,7 +125,7 @@ pub struct Shared {
     pub permit: Permit,
     /// Numbers the blocks that the lanes send.
     pub sequence: Counter,
-    pub gathering: Gathering,
+    pub consolidation: Consolidation,
     pub free_cores: FreeCores,
     pub census: ConnectionCensus,
     /// The I/O backend, as INFO reports it.
@@ -207,7 +207,7 @@ impl Shared {
         Self {
             lines: (0..lane_ids.len()).map(|_| LaneLine::default()).collect(),
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
-            gathering: Gathering::new(lane_ids.len()),
+            consolidation: Consolidation::new(lane_ids.len()),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
             memory: NodeMemory::new(lane_ids.len()),

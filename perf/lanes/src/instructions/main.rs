@@ -142,7 +142,7 @@ impl Case {
 
     fn run(&self) -> Result<()> {
         let requests = &Requests::new(self.request.load, KEYS, self.request.writes.into());
-        // Lanes whose turns take no time would find their load light, and gather the connections.
+        // Lanes whose turns take no time would find their load light, and consolidate the connections.
         let mut settings = vec![("consolidate-lanes".to_owned(), "no".to_owned())];
         // With so few keys, the curve would sample most of them.
         settings.push(("miss-ratio-curve".to_owned(), "no".to_owned()));

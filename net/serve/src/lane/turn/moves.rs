@@ -1,7 +1,7 @@
 //! This module places the connections of the main port on lanes, and moves them to balance the lanes in use. These are
 //! the lanes that take connections: the first few at light load, and otherwise all.
 //!
-//! A connection that is about to move is not read, and runs no further command. While connections are gathered on few
+//! A connection that is about to move is not read, and runs no further command. While connections are consolidated on few
 //! lanes, it waits for its replies and moves together with its buffered input, because under a sudden load it would
 //! never become idle. Otherwise only idle connections move.
 
@@ -20,7 +20,7 @@ use super::Lane;
 use crate::lane::light_load::Totals;
 use crate::lane::state::LaneState;
 use crate::metrics::collect;
-use crate::shared::gathering::GATHERED_PER_LANE_MAX;
+use crate::shared::consolidation::CONSOLIDATED_PER_LANE_MAX;
 
 /// Lanes count as balanced if their connection counts differ by at most this, unless the fuller one is busy.
 const UNEVENNESS_MAX: usize = 2;
@@ -39,15 +39,15 @@ pub(super) struct Moves {
 /// The number of main-port connections of each lane, and the number of lanes in use.
 fn connection_counts(state: &LaneState) -> (SmallVec<[usize; 32]>, usize) {
     let counts = state.shared.lines.iter().map(|it| it.main_connections.load(Ordering::Relaxed));
-    let (counts, gathering): (SmallVec<_>, _) = (counts.collect(), &state.shared.gathering);
-    if !state.light_load.gathers() {
+    let (counts, consolidation): (SmallVec<_>, _) = (counts.collect(), &state.shared.consolidation);
+    if !state.light_load.consolidates() {
         return (counts, state.shared.lanes());
     }
-    let needed = counts.len().min(counts.iter().sum::<usize>() / GATHERED_PER_LANE_MAX + 1);
-    if needed > gathering.lanes() {
-        gathering.widen(needed);
+    let needed = counts.len().min(counts.iter().sum::<usize>() / CONSOLIDATED_PER_LANE_MAX + 1);
+    if needed > consolidation.lanes() {
+        consolidation.widen(needed);
     }
-    (counts, gathering.lanes())
+    (counts, consolidation.lanes())
 }
 
 fn measure_load(state: &mut LaneState) {
@@ -58,23 +58,23 @@ fn measure_load(state: &mut LaneState) {
         commands: collect::operations(state),
     };
     let LaneState { light_load, shared, clients, lane, .. } = state;
-    if light_load.sample(*lane, totals, &shared.gathering) && lane.index() == 0 {
-        light_load.try_lanes(&shared.gathering, shared.free_cores.percent(), shared.lanes());
+    if light_load.sample(*lane, totals, &shared.consolidation) && lane.index() == 0 {
+        light_load.try_lanes(&shared.consolidation, shared.free_cores.percent(), shared.lanes());
     }
     if light_load.is_high()
-        && shared.gathering.lanes() < shared.lanes()
+        && shared.consolidation.lanes() < shared.lanes()
         && shared.free_cores.request(totals.now_us)
     {
         shared.memory.account().wake_keeper();
     }
     if clients.intake.is_tight() || clients.client_memory.is_frugal() {
         // Memory for buffers is short. Each lane has its own share of it, so use all lanes.
-        shared.gathering.widen(shared.lanes());
+        shared.consolidation.widen(shared.lanes());
     }
     if lane.index() == 0
         && let Some(period_us) = light_load.take_review()
     {
-        state.shared.gathering.review(period_us, connection_counts(state).0.iter().sum());
+        state.shared.consolidation.review(period_us, connection_counts(state).0.iter().sum());
     }
 }
 
@@ -98,7 +98,7 @@ impl Lane {
 
     /// Measures the load and rebalances the connections. It runs with each tick.
     pub(super) fn spread_connections(&mut self) -> bool {
-        if self.state.light_load.gathers() {
+        if self.state.light_load.consolidates() {
             measure_load(&mut self.state);
         }
         let mut any_stays = false;
@@ -141,7 +141,7 @@ impl Lane {
                 && connection.leaving_for.is_none()
                 && connection.may_move(store.now().steady)
                 && ((connection.has_nothing_pending() && connection.receiving)
-                    || (light_load.gathers() && connection.may_pause_to_move()))
+                    || (light_load.consolidates() && connection.may_pause_to_move()))
             {
                 let Some(to) =
                     (0..room.len()).rev().max_by_key(|to| room[*to]).filter(|to| room[*to] > 0)
@@ -173,7 +173,7 @@ impl Lane {
             self.ring.cancel_receive(id);
             return false;
         }
-        let may_pause = light_load.gathers() && connection.may_pause_to_move();
+        let may_pause = light_load.consolidates() && connection.may_pause_to_move();
         if connection.may_move(store.now().steady) {
             if !has_arrivals
                 && (connection.has_nothing_pending() || (may_pause && connection.is_answered()))

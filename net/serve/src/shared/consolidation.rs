@@ -1,12 +1,12 @@
-//! This module decides how many lanes serve the connections of the main port. At light load they gather on the first
-//! few, so that the others can sleep (`docs/decisions/light-load.md`).
+//! This module decides how many lanes serve the connections of the main port. At light load they are consolidated on
+//! the first few, so that the others can sleep (`docs/decisions/light-load.md`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use ringlane_base::LaneId;
 
 /// A lane hands over this many connections within a few ticks when load arrives.
-pub const GATHERED_PER_LANE_MAX: usize = 256;
+pub const CONSOLIDATED_PER_LANE_MAX: usize = 256;
 
 /// Fewer lanes are used if they would have stayed below this percentage of a core each.
 pub const CALM_PERCENT: u64 = 60;
@@ -29,7 +29,7 @@ struct SharedLoad {
 
 /// What the lanes of a node know of each other's load.
 #[repr(align(128))]
-pub struct Gathering {
+pub struct Consolidation {
     /// The number of lanes in use besides the first.
     further_lanes: AtomicUsize,
     /// The CPU time of all lanes, and the number of their saturated ticks, since the last review.
@@ -38,7 +38,7 @@ pub struct Gathering {
     loads: Box<[SharedLoad]>,
 }
 
-impl Gathering {
+impl Consolidation {
     pub fn new(lanes: usize) -> Self {
         let (further_lanes, cpu_us, saturations) = Default::default();
         let loads = std::iter::repeat_with(SharedLoad::default).take(lanes).collect();
@@ -86,7 +86,7 @@ impl Gathering {
         let percent = self.cpu_us.swap(0, Ordering::Relaxed) * 100 / period_us.max(1);
         if self.saturations.swap(0, Ordering::Relaxed) == 0 {
             let further =
-                ((percent / CALM_PERCENT) as usize).max(connections / GATHERED_PER_LANE_MAX);
+                ((percent / CALM_PERCENT) as usize).max(connections / CONSOLIDATED_PER_LANE_MAX);
             self.further_lanes.fetch_min(further, Ordering::Relaxed);
         }
     }
@@ -98,28 +98,28 @@ mod tests {
 
     #[test]
     fn only_the_lanes_without_connections_have_time_to_spare() {
-        let gathering = Gathering::new(3);
-        gathering.set_lanes(2);
+        let consolidation = Consolidation::new(3);
+        consolidation.set_lanes(2);
         for lane in 0..3 {
             let load = Load { commands_per_second: 10, percent: 40, is_saturated: lane == 1 };
-            gathering.publish(LaneId(lane), load, 0);
+            consolidation.publish(LaneId(lane), load, 0);
         }
         assert_eq!(
-            gathering.load(),
+            consolidation.load(),
             Load { commands_per_second: 30, percent: 40, is_saturated: true }
         );
     }
 
     #[test]
     fn lanes_are_given_up_after_a_whole_period_without_saturation() {
-        let gathering = Gathering::new(8);
-        gathering.widen(8);
+        let consolidation = Consolidation::new(8);
+        consolidation.widen(8);
         for (percent, connections, lanes) in
             [(0, 0, 8), (900, 0, 8), (200, 0, 4), (10, 600, 3), (60, 9, 2), (59, 255, 1)]
         {
-            gathering.publish(LaneId(0), Load::default(), percent);
-            gathering.review(100, connections);
-            assert_eq!(gathering.lanes(), lanes, "at {percent}%");
+            consolidation.publish(LaneId(0), Load::default(), percent);
+            consolidation.review(100, connections);
+            assert_eq!(consolidation.lanes(), lanes, "at {percent}%");
         }
     }
 }
