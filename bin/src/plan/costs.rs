@@ -31,16 +31,20 @@ pub struct Costs {
     pub message_ns: f64,
 }
 
+/// Resident memory, in bytes.
 #[derive(Debug, Deserialize)]
 pub struct MemoryCosts {
-    /// An empty node with one lane, and each further lane.
+    /// The memory of an empty node with one lane.
     pub node: f64,
+    /// The memory of each further lane.
     pub lane: f64,
-    /// What an item takes besides its entry, and what an expiry adds to that.
+    /// The memory of an item besides its entry.
     pub item: f64,
+    /// The additional memory of an item that expires.
     pub expiry: f64,
-    /// What the entry grows by in a class with `regions invalidate` or `regions copy`.
+    /// The growth of an entry in a class with `regions invalidate`.
     pub invalidate: f64,
+    /// The growth of an entry in a class with `regions copy`.
     pub copy: f64,
 }
 

@@ -1,4 +1,5 @@
-//! This module sets the limits of tombstones and of the list of recent writes, and divides the upkeep of `regions`.
+//! This module limits the memory of tombstones and of the list of recent writes, and runs the background work of
+//! regions in slices.
 
 use ringlane_base::{Shard, Share};
 use ringlane_entries::Entries;
@@ -16,18 +17,20 @@ use crate::summaries::HASHES_PER_BLOCK;
 use crate::vector::VersionVector;
 use crate::{Host, Regions, work_on_resets};
 
-/// Each of two rooms for tombstones has this fraction of the lane's memory, or these bytes if that has no limit. The
-/// oldest tombstones of a full room are folded into summaries. Those from scans that have not ended may take as much
-/// again.
+/// The lane's memory is divided by this to give the size of each of the two main rooms for tombstones (`rooms.rs`). When
+/// a room is full, its oldest tombstones are folded into summaries. Tombstones that arrive during an unfinished scan may
+/// fill a room to twice its size.
 const ROOM_PART: usize = 2 * Share::Tombstones.part();
-const RETAINED_BYTES_MAX: usize = 256 << 20;
-/// The list of recent writes may take this fraction of the lane's memory, up to these bytes. A region that is further
-/// behind catches up by a scan.
+/// The size of a room if the lane has no memory limit.
+const ROOM_BYTES_WITHOUT_LIMIT: usize = 256 << 20;
+/// The lane's memory is divided by this to give the size of the list of recent writes. A region that needs older writes
+/// than the list has catches up by a scan.
 const RECENT_PART: usize = Share::RecentWrites.part();
+/// The largest size of that list.
 const RECENT_BYTES_MAX: usize = 8 << 20;
 
 impl Regions {
-    /// Sets this lane's part of `maxmemory`, which is steadier than the limit of the store.
+    /// Sets this lane's part of `maxmemory`. The limits follow that instead of the store's own limit, which keeps changing.
     pub fn set_region_memory(&mut self, bytes: Option<usize>) {
         self.memory = bytes;
     }
@@ -54,11 +57,11 @@ impl Regions {
     #[inline]
     pub(crate) fn rooms(&self, entries: &Entries) -> Rooms {
         let bytes =
-            self.region_memory(entries).map_or(RETAINED_BYTES_MAX, |bytes| bytes / ROOM_PART);
+            self.region_memory(entries).map_or(ROOM_BYTES_WITHOUT_LIMIT, |bytes| bytes / ROOM_PART);
         Rooms { bytes, is_syncing: self.is_syncing }
     }
 
-    /// The size of the filter of a new summary.
+    /// Returns the number of blocks in the Bloom filter of a new summary.
     pub(crate) fn open_blocks(&self, entries: &Entries) -> usize {
         self.rooms(entries).open_blocks(self.active.len())
     }
@@ -87,7 +90,8 @@ impl Regions {
         self.shard(shard).is_some_and(|it| !it.summaries.is_empty() || it.sizes().tombstones > 0)
     }
 
-    /// Raises `forgotten` to what both this vector and `seen` cover. Upkeep then passes over all the shard's records.
+    /// Allows the shard to forget the tombstones of the writes in `vector`, as far as it has seen them. A later sweep
+    /// removes those tombstones.
     pub fn forget_up_to(&mut self, entries: &mut Entries, shard: Shard, vector: &VersionVector) {
         if self.owns_region_state(entries, shard) {
             for dot in vector.iter() {
@@ -98,6 +102,7 @@ impl Regions {
     }
 }
 
+/// Whether `work_on_regions` has anything to do.
 #[inline]
 pub fn has_region_work(store: &impl Host) -> bool {
     let regions = store.regions();
@@ -111,7 +116,8 @@ pub fn has_region_work(store: &impl Host) -> bool {
                 || (!store.is_loading() && next_reset(store).is_some())))
 }
 
-/// Does one slice of upkeep, and returns the units used.
+/// Does one slice of background work, and returns how much of `budget` it has used. It first releases what abandoned
+/// transfers hold. Then it continues resets, frees discarded records, sweeps tombstones and searches for orphans.
 #[inline(never)]
 pub fn work_on_regions(store: &mut impl Host, budget: usize) -> usize {
     let now = store.now();

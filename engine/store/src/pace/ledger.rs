@@ -153,7 +153,8 @@ impl Ledger {
                 spilling,
                 is_nearly_full: used > pool - gap,
                 refuses_writes: freeable == 0 && used >= pool,
-                // A node that restarts must fit again what it had, although that never takes exactly the same.
+                // Syncs may take the node beyond its pool, by a part of the gap. A full node that restarts has to take
+                // all its replicas back, and they never need exactly as much memory as before.
                 refuses_syncs: is_compressing
                     || draining > gap / 2
                     || room <= if freeable == 0 { 0 } else { gap / 2 },

@@ -82,7 +82,7 @@ pub fn can_resume(tasks: &LaneTasks, storage: &LaneStorage, store: &Store) -> bo
             || storage.cold_writers.is_due(store))
 }
 
-/// Decompresses long values for one slice, and resumes commands for another.
+/// Spends up to one slice on decompressing long values, and then up to one slice on the commands whose values are ready.
 #[inline(never)]
 pub fn resume(state: &mut LaneState) {
     state.notify_key_changes();

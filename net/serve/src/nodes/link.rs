@@ -655,10 +655,11 @@ impl Frames {
 /// The links of a lane.
 #[derive(Default)]
 pub struct Links {
-    places: Vec<(u32, Option<Link>)>,
-    /// The places of the links that may have work. A turn looks at no others.
+    /// Each entry has the generation of its newest link, and that link while it is open.
+    entries: Vec<(u32, Option<Link>)>,
+    /// The indices of the links that may have work. A turn looks at no others.
     busy: Vec<u32>,
-    /// The places of the links that have sockets.
+    /// The indices of the links that have sockets.
     sockets: Vec<u32>,
     /// How many links are channels or shared links.
     sharing: usize,
@@ -680,7 +681,7 @@ impl Links {
         let mut input = Vec::new();
         let _ = socket.take_in(&[], &mut input);
         let id = self.add(peer, carries, Medium::Socket(socket), input, now);
-        self.sockets.push(Self::place_of(id));
+        self.sockets.push(Self::index_of(id));
         self.sharing += usize::from(carries == Carries::Channels);
         id
     }
@@ -698,14 +699,14 @@ impl Links {
         input: Vec<u8>,
         now: Millis,
     ) -> ConnectionId {
-        let free = self.places.iter().position(|(_, link)| link.is_none());
-        let place = free.unwrap_or_else(|| {
-            self.places.push((0, None));
-            self.places.len() - 1
+        let free = self.entries.iter().position(|(_, link)| link.is_none());
+        let index = free.unwrap_or_else(|| {
+            self.entries.push((0, None));
+            self.entries.len() - 1
         });
-        let (generation, link) = &mut self.places[place];
+        let (generation, link) = &mut self.entries[index];
         *generation = (*generation + 1) & GENERATION_MASK;
-        let id = ConnectionId { index: LINKS_FROM + place as u32, generation: *generation };
+        let id = ConnectionId { index: LINKS_FROM + index as u32, generation: *generation };
         *link = Some(Link {
             id,
             peer,
@@ -743,27 +744,27 @@ impl Links {
         self.at(id.index.checked_sub(LINKS_FROM)?).filter(|link| link.id == id)
     }
 
-    /// Returns the link at a place, and marks it as busy.
-    pub fn at(&mut self, place: u32) -> Option<&mut Link> {
-        let link = self.places.get_mut(place as usize)?.1.as_mut()?;
+    /// Returns the link at an index, and marks it as busy.
+    pub fn at(&mut self, index: u32) -> Option<&mut Link> {
+        let link = self.entries.get_mut(index as usize)?.1.as_mut()?;
         if !std::mem::replace(&mut link.is_busy, true) {
-            self.busy.push(place);
+            self.busy.push(index);
         }
         Some(link)
     }
 
     /// Returns one of the links that may have work, counted from 0.
     pub fn busy_link(&mut self, at: usize) -> Option<&mut Link> {
-        let place = *self.busy.get(at)?;
-        self.places[place as usize].1.as_mut()
+        let index = *self.busy.get(at)?;
+        self.entries[index as usize].1.as_mut()
     }
 
     /// Makes this turn's replies wait for `position`, and releases those that `safe` covers. None covers all.
     /// Returns whether any link still holds replies.
     pub fn hold_replies(&mut self, position: Position, safe: Option<Position>) -> bool {
         let mut holds = false;
-        for place in &self.busy {
-            if let Some(link) = &mut self.places[*place as usize].1 {
+        for index in &self.busy {
+            if let Some(link) = &mut self.entries[*index as usize].1 {
                 link.held.seal(position);
                 link.held.release(|it| safe.is_none_or(|safe| safe.covers(it)), &mut link.output);
                 holds |= !link.held.is_empty();
@@ -804,7 +805,7 @@ impl Links {
     }
 
     fn busy(&self) -> impl Iterator<Item = &Link> {
-        self.busy.iter().filter_map(|place| self.places[*place as usize].1.as_ref())
+        self.busy.iter().filter_map(|index| self.entries[*index as usize].1.as_ref())
     }
 
     pub fn note_received(&mut self, bytes: usize) {
@@ -822,8 +823,8 @@ impl Links {
     /// Links with nothing to read or send are not looked at until they are used again.
     pub fn forget_idle(&mut self) {
         self.unread_bytes = 0;
-        self.busy.retain(|place| {
-            self.places[*place as usize].1.as_mut().is_some_and(|link| {
+        self.busy.retain(|index| {
+            self.entries[*index as usize].1.as_mut().is_some_and(|link| {
                 self.unread_bytes += link.readable_bytes();
                 link.is_busy = link.has_input()
                     || link.has_output()
@@ -844,39 +845,39 @@ impl Links {
         timeout: FailureTimeout,
         now: Millis,
     ) -> impl Iterator<Item = ConnectionId> {
-        let Self { busy, places, .. } = self;
-        busy.iter().filter_map(move |place| {
-            let link = places[*place as usize].1.as_mut()?;
+        let Self { busy, entries, .. } = self;
+        busy.iter().filter_map(move |index| {
+            let link = entries[*index as usize].1.as_mut()?;
             link.check_unread(timeout, now).then_some(link.id)
         })
     }
 
     /// Shows `look` the links that have sockets, without marking them as busy.
     pub fn for_each_socket(&mut self, mut look: impl FnMut(&mut Link)) {
-        for &place in &self.sockets {
-            if let Some(link) = &mut self.places[place as usize].1 {
+        for &index in &self.sockets {
+            if let Some(link) = &mut self.entries[index as usize].1 {
                 look(link);
             }
         }
     }
 
-    pub fn place_of(id: ConnectionId) -> u32 {
+    pub fn index_of(id: ConnectionId) -> u32 {
         id.index - LINKS_FROM
     }
 
     pub fn remove(&mut self, id: ConnectionId) {
         let Some(link) = self.get(id) else { return };
         let is_sharing = link.is_channel() || link.carries == Carries::Channels;
-        let removed = Self::place_of(id);
+        let removed = Self::index_of(id);
         self.sharing -= usize::from(is_sharing);
-        self.places[removed as usize].1 = None;
-        self.busy.retain(|place| *place != removed);
-        self.sockets.retain(|place| *place != removed);
+        self.entries[removed as usize].1 = None;
+        self.busy.retain(|index| *index != removed);
+        self.sockets.retain(|index| *index != removed);
     }
 
     /// Returns the links that have sockets.
     pub fn iter(&self) -> impl Iterator<Item = &Link> {
-        self.sockets.iter().filter_map(|place| self.places[*place as usize].1.as_ref())
+        self.sockets.iter().filter_map(|index| self.entries[*index as usize].1.as_ref())
     }
 
     /// Divides the memory for the lane's links among them, and takes the buffers of those that are idle.
@@ -890,13 +891,13 @@ impl Links {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let links = self.places.iter().filter_map(|(_, link)| link.as_ref());
-        self.places.capacity() * size_of::<Link>() + links.map(Link::memory_bytes).sum::<usize>()
+        let links = self.entries.iter().filter_map(|(_, link)| link.as_ref());
+        self.entries.capacity() * size_of::<Link>() + links.map(Link::memory_bytes).sum::<usize>()
     }
 
     /// Counts the bytes that wait to be sent, including those in channels.
     pub fn waiting_bytes(&self) -> usize {
-        self.places.iter().filter_map(|(_, link)| link.as_ref()).map(Link::waiting).sum()
+        self.entries.iter().filter_map(|(_, link)| link.as_ref()).map(Link::waiting).sum()
     }
 }
 
@@ -984,7 +985,7 @@ mod tests {
         write_frame(link.output(), |out| out.extend_from_slice(&frame));
         while let Some((bytes, length)) = link.begin_send() {
             assert!(length <= 2 * CIPHER_BYTES_MAX);
-            // SAFETY: the bytes stay in place until `on_sent`.
+            // SAFETY: the bytes stay in index until `on_sent`.
             let taken = unsafe { std::slice::from_raw_parts(bytes, length.min(9999)) }.to_vec();
             assert_eq!(link.on_sent(taken.len() as i32), None);
             link.take_in(&taken, Millis(1));
@@ -1045,13 +1046,13 @@ mod tests {
         let id = link(&mut links);
         let link = links.get(id).expect("just made");
         link.output().extend_from_slice(b"abcdef");
-        let (place, length) = link.begin_send().expect("there are bytes");
+        let (index, length) = link.begin_send().expect("there are bytes");
         assert_eq!(length, 6);
         link.output().extend_from_slice(b"gh");
         assert!(link.begin_send().is_none() && link.is_sending);
         assert_eq!(link.on_sent(4), None);
         let (rest, length) = link.begin_send().expect("two are left");
-        assert_eq!((rest as usize - place as usize, length), (4, 2));
+        assert_eq!((rest as usize - index as usize, length), (4, 2));
         assert!(link.on_sent(2).is_none() && link.has_output());
         assert_eq!(link.begin_send().map(|(_, length)| length), Some(2));
         assert_eq!(link.on_sent(-libc::EPIPE), Some(Next::Lose));

@@ -334,7 +334,7 @@ impl Transport {
             self.traffic.links_made += 1;
         }
         let Some(peer) = self.peers.attend(link.peer()) else { return };
-        peer.connectivity.on_opened(link.carries(), Links::place_of(id), now);
+        peer.connectivity.on_opened(link.carries(), Links::index_of(id), now);
         if link.carries() == Carries::Channels {
             self.carrier.on_opened(peer.member, link);
         }

@@ -1,11 +1,13 @@
 //! This module supports commands over several lanes that name keys by patterns (SORT's BY and GET). It finds the slots
 //! of those keys and looks up their values.
 //!
-//! A single command locks the slots of its explicit keys, determines which other keys it needs, releases its locks, and
-//! then locks the slots of all these keys at once. If it needs different keys by then, it starts again. After
-//! `ROUNDS_MAX` rounds, or if there are very many keys, it locks all slots. A transaction locks all slots from the
-//! start. Each lane is then asked for the values of its keys, one slice at a time. Only the values that a pattern names
-//! are transferred.
+//! For example, `SORT ids BY weight:*` reads `weight:7` if the list `ids` contains 7. It takes these steps:
+//!
+//! 1. It locks the slot of `ids`, and forms the names of the other keys from the elements.
+//! 2. If their slots are not all locked, it releases its locks, locks the old and the new slots at once, and forms the
+//!    names again, because the list may have changed. That is one *round*. After `ROUNDS_MAX` rounds, or with more than
+//!    `NARROW_KEYS_MAX` names, it locks all slots. A transaction locks all slots from the start.
+//! 3. It asks each lane for the values of its keys, one slice at a time. Only those values cross lanes, not whole keys.
 
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::lookups::look_up;
@@ -52,17 +54,17 @@ impl LaneState {
         scratch: &mut Scratch,
     ) -> LookupProgress {
         let mut looks_up = scratch.looks_up.take().expect("checked by the caller");
-        if !looks_up.locked && !Self::has_locked(coordinator, &looks_up.lookups) {
+        if !looks_up.locked && !Self::are_slots_locked(coordinator, &looks_up.lookups) {
             return LookupProgress::NeedsSlots;
         }
         looks_up.locked = true;
-        let looked = self.look_up_some(index, coordinator, scratch, &mut looks_up);
+        let progress = self.look_up_some(index, coordinator, scratch, &mut looks_up);
         scratch.looks_up = Some(looks_up);
-        looked
+        progress
     }
 
     /// Whether the slots of all keys are locked. If not, it records the slots to lock in the next round.
-    fn has_locked(coordinator: &mut Coordinator, lookups: &Lookups) -> bool {
+    fn are_slots_locked(coordinator: &mut Coordinator, lookups: &Lookups) -> bool {
         let widened = coordinator.widened.get_or_insert_default();
         if widened.all {
             return true;
@@ -75,17 +77,18 @@ impl LaneState {
         for group in &coordinator.groups {
             group.slots.iter().for_each(|slot| locked.add(*slot));
         }
-        let (mut name, mut all) = (Vec::new(), true);
+        let (mut name, mut are_all_locked) = (Vec::new(), true);
         for index in 0..lookups.total() {
             lookups.name(index, &mut name);
             let slot = Slot::of(&name);
-            all &= locked.contains(slot);
+            are_all_locked &= locked.contains(slot);
             widened.slots.add(slot);
         }
-        widened.rounds += usize::from(!all);
-        all
+        widened.rounds += usize::from(!are_all_locked);
+        are_all_locked
     }
 
+    /// Looks up one slice of the keys. It reads those of this lane and of the scratch store, and asks for the others.
     fn look_up_some(
         &mut self,
         index: u32,
@@ -245,8 +248,8 @@ impl LaneTasks {
         };
         named.sort_unstable();
         let request = &coordinator.commands.requests[scratch.position];
-        // A script may touch only keys that it was given, and a transaction has locked every slot
-        // that it may need.
+        // No further slots are needed for a script, which may touch only its declared keys, or for a transaction, which
+        // has locked them all.
         let locked = scratch.paused_script().is_some()
             || coordinator.is_transaction
             || coordinator.commands.formed_keys(request) != FormedKeys::Any;

@@ -220,7 +220,7 @@ impl Transport {
             && let Some(peer) = self.peers.get_mut(link.peer())
         {
             link.set_paused(false);
-            peer.connectivity.on_opened(Carries::Requests, Links::place_of(id), now);
+            peer.connectivity.on_opened(Carries::Requests, Links::index_of(id), now);
         }
     }
 
