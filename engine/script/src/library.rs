@@ -1,7 +1,7 @@
 //! Defines a function library and its serialisation format. The compiled functions belong to each lane (`host.rs`).
 
 use ringlane_command::CommandError;
-use ringlane_command::dump::is_known;
+use ringlane_command::dump::{CRC, is_known, with_footer};
 
 use crate::vm::Registered;
 
@@ -61,10 +61,7 @@ pub fn dump(sources: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
         }
         payload.extend_from_slice(source.as_ref());
     }
-    payload.extend_from_slice(&VERSION.to_le_bytes());
-    let checksum = crc64(&payload);
-    payload.extend_from_slice(&checksum.to_le_bytes());
-    payload
+    with_footer(&payload, VERSION)
 }
 
 const DAMAGED: CommandError = CommandError::Fixed("ERR failed loading functions");
@@ -77,7 +74,7 @@ pub fn restore(payload: &[u8]) -> Result<Vec<Vec<u8>>, CommandError> {
     let (body, footer) = payload.split_at(body_bytes);
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     let (checked, checksum) = payload.split_at(payload.len() - size_of::<u64>());
-    if !is_known(version) || crc64(checked).to_le_bytes() != *checksum {
+    if !is_known(version) || CRC.checksum(checked).to_le_bytes() != *checksum {
         return Err(WRONG);
     }
     let mut rest = body;
@@ -174,17 +171,6 @@ fn decompress(packed: &[u8], length: usize) -> Option<Vec<u8>> {
         }
     }
     (text.len() == length).then_some(text)
-}
-
-/// Returns the checksum of Redis's dumps, the reflected CRC-64 with the Jones polynomial.
-fn crc64(bytes: &[u8]) -> u64 {
-    /// 0xad93d23594c935a9 with its bits in reverse.
-    const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
-    bytes.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ u64::from(*byte), |crc, _| {
-            if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 }
-        })
-    })
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use ringlane_store::{
     Removal, Store, TypeName, Value,
 };
 
-use self::checksum::CRC;
+pub use self::checksum::CRC;
 use self::read::Restored;
 use crate::caching::arguments::{check_flags, milliseconds, take_tags};
 use crate::caching::regions::NOT_A_COUNTER;
