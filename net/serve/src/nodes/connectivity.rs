@@ -30,7 +30,7 @@ pub const RETRY_MS: u64 = 250;
 /// The state of the links to one peer.
 #[derive(Default)]
 pub struct Connectivity {
-    /// The place of each open link in `Links`.
+    /// The index of each open link in `Links`.
     links: [Option<u32>; 3],
     /// When the request link and the replication link were last asked for.
     asked_at: [Option<Millis>; 2],
@@ -124,8 +124,8 @@ impl Connectivity {
         self.ask(Carries::Requests, now)
     }
 
-    pub fn on_opened(&mut self, carries: Carries, place: u32, now: Millis) {
-        self.links[carries as usize] = Some(place);
+    pub fn on_opened(&mut self, carries: Carries, index: u32, now: Millis) {
+        self.links[carries as usize] = Some(index);
         match carries {
             Carries::Requests => {
                 (self.wanted_since, self.is_broken, self.is_closing) = (None, false, false);
@@ -182,7 +182,7 @@ impl Connectivity {
         !self.unsent.is_empty()
     }
 
-    /// Returns the place of an open link in `Links`.
+    /// Returns the index of an open link in `Links`.
     pub fn link(&self, carries: Carries) -> Option<u32> {
         self.links[carries as usize]
     }

@@ -77,13 +77,13 @@ impl Peer {
 pub struct Peers {
     /// The number of the first peer.
     first: u16,
-    places: Vec<Option<Peer>>,
-    /// The empty places, each with the time at which it became empty.
+    entries: Vec<Option<Peer>>,
+    /// The indices of the empty entries, each with the time at which it became empty.
     free: VecDeque<(usize, Millis)>,
     by_member: BTreeMap<Member, LaneId>,
     /// The peers that the next tick looks at. It has all that owe a response or lack a link.
     attended: Vec<LaneId>,
-    /// The place at which the rotation goes on.
+    /// The index at which the rotation goes on.
     next_swept: usize,
 }
 
@@ -92,7 +92,7 @@ impl Peers {
     pub fn new(lanes: usize) -> Self {
         Self {
             first: lanes as u16,
-            places: Vec::new(),
+            entries: Vec::new(),
             free: VecDeque::new(),
             by_member: BTreeMap::new(),
             attended: Vec::new(),
@@ -116,15 +116,15 @@ impl Peers {
         }
         let is_over = |(_, since): &(usize, Millis)| now.since(*since) >= NUMBER_KEPT_MS;
         let free = self.free.front().is_some_and(is_over).then(|| self.free.pop_front()).flatten();
-        let place = free.map_or(self.places.len(), |(place, _)| place);
-        let number = LaneId(self.first.checked_add(u16::try_from(place).ok()?)?);
+        let index = free.map_or(self.entries.len(), |(index, _)| index);
+        let number = LaneId(self.first.checked_add(u16::try_from(index).ok()?)?);
         if number == LaneId::NOBODY {
             return None;
         }
-        if place == self.places.len() {
-            self.places.push(None);
+        if index == self.entries.len() {
+            self.entries.push(None);
         }
-        self.places[place] = Some(Peer {
+        self.entries[index] = Some(Peer {
             member,
             connectivity: Connectivity::default(),
             in_flight: InFlight::default(),
@@ -140,15 +140,15 @@ impl Peers {
 
     /// Forgets the peers that `stays` rejects, unless they still have a link or messages wait for one.
     pub fn retain(&mut self, now: Millis, stays: impl Fn(LaneId, Member) -> bool) {
-        for (number, place) in self.places.iter_mut().enumerate() {
-            if let Some(peer) = place
+        for (number, entry) in self.entries.iter_mut().enumerate() {
+            if let Some(peer) = entry
                 && !stays(LaneId(self.first + number as u16), peer.member)
                 && peer.connectivity.is_unused()
                 && !peer.has_channel()
             {
                 self.by_member.remove(&peer.member);
                 self.free.push_back((number, now));
-                *place = None;
+                *entry = None;
             }
         }
     }
@@ -165,8 +165,8 @@ impl Peers {
     /// Returns a peer, and has the next tick look at it.
     #[inline]
     pub fn attend(&mut self, number: LaneId) -> Option<&mut Peer> {
-        let place = number.0.checked_sub(self.first)?;
-        let peer = self.places.get_mut(usize::from(place))?.as_mut()?;
+        let index = number.0.checked_sub(self.first)?;
+        let peer = self.entries.get_mut(usize::from(index))?.as_mut()?;
         if !std::mem::replace(&mut peer.is_attended, true) {
             self.attended.push(number);
         }
@@ -180,12 +180,12 @@ impl Peers {
 
     /// Shows `look` the peers of this tick. Those for which it returns true are looked at in the next tick again.
     pub fn tick(&mut self, mut look: impl FnMut(LaneId, &mut Peer) -> bool) {
-        for _ in 0..SWEPT_PER_TICK.min(self.places.len()) {
-            self.next_swept = (self.next_swept + 1) % self.places.len();
+        for _ in 0..SWEPT_PER_TICK.min(self.entries.len()) {
+            self.next_swept = (self.next_swept + 1) % self.entries.len();
             self.attend(LaneId(self.first + self.next_swept as u16));
         }
         self.attended.retain(|number| {
-            self.places[usize::from(number.0 - self.first)].as_mut().is_some_and(|peer| {
+            self.entries[usize::from(number.0 - self.first)].as_mut().is_some_and(|peer| {
                 peer.is_attended = look(*number, peer);
                 peer.is_attended
             })
@@ -193,26 +193,28 @@ impl Peers {
     }
 
     pub fn get(&self, number: LaneId) -> Option<&Peer> {
-        let place = number.0.checked_sub(self.first)?;
-        self.places.get(usize::from(place))?.as_ref()
+        let index = number.0.checked_sub(self.first)?;
+        self.entries.get(usize::from(index))?.as_ref()
     }
 
     pub fn get_mut(&mut self, number: LaneId) -> Option<&mut Peer> {
-        let place = number.0.checked_sub(self.first)?;
-        self.places.get_mut(usize::from(place))?.as_mut()
+        let index = number.0.checked_sub(self.first)?;
+        self.entries.get_mut(usize::from(index))?.as_mut()
     }
 
-    /// Returns the place in `Links` of an open link to a member.
+    /// Returns the index in `Links` of an open link to a member.
     pub fn link_to(&self, member: Member, carries: Carries) -> Option<u32> {
         self.get(self.number(member)?)?.connectivity.link(carries)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (LaneId, &Peer)> {
-        self.numbers().zip(&self.places).filter_map(|(number, it)| Some((number, it.as_ref()?)))
+        self.numbers().zip(&self.entries).filter_map(|(number, it)| Some((number, it.as_ref()?)))
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (LaneId, &mut Peer)> {
-        self.numbers().zip(&mut self.places).filter_map(|(number, it)| Some((number, it.as_mut()?)))
+        self.numbers()
+            .zip(&mut self.entries)
+            .filter_map(|(number, it)| Some((number, it.as_mut()?)))
     }
 
     /// Returns every number that has been assigned, including those whose peers are gone.
@@ -222,7 +224,7 @@ impl Peers {
 
     /// Returns the highest number plus one.
     pub fn end(&self) -> usize {
-        usize::from(self.first) + self.places.len()
+        usize::from(self.first) + self.entries.len()
     }
 
     /// Returns the first reachable lane of each other node.

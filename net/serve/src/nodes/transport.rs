@@ -118,8 +118,8 @@ impl Transport {
         let mut outputs = Vec::new();
         let Some(peer) = self.peers.attend(to) else { return outputs };
         for mut message in messages {
-            let place = peer.connectivity.link(Carries::Requests);
-            let Some(link) = place.and_then(|place| self.links.at(place)) else { break };
+            let index = peer.connectivity.link(Carries::Requests);
+            let Some(link) = index.and_then(|index| self.links.at(index)) else { break };
             peer.connectivity.on_used(now);
             if let LaneMessage::Notes(notes) = &mut message
                 && link.is_full()
@@ -188,7 +188,7 @@ impl Transport {
     /// Writes a replication message. If the link is missing or full, the message is dropped, and replication sends it
     /// again.
     pub fn send_replication(&mut self, to: Member, message: Vec<u8>, table: &Table) {
-        let link = self.peers.link_to(to, Carries::Shards).and_then(|place| self.links.at(place));
+        let link = self.peers.link_to(to, Carries::Shards).and_then(|index| self.links.at(index));
         if let Some(link) = link.filter(|link| !link.is_full()) {
             self.compression.send(link, message, || {
                 let known = table.topology().zip(table.me());
@@ -207,8 +207,8 @@ impl Transport {
 
     /// See `LinkCompression::receive`.
     pub fn decompress(&mut self, from: LaneId, part: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
-        let place = self.peers.get(from).and_then(|peer| peer.connectivity.link(Carries::Shards));
-        let link = place.and_then(|place| self.links.at(place));
+        let index = self.peers.get(from).and_then(|peer| peer.connectivity.link(Carries::Shards));
+        let link = index.and_then(|index| self.links.at(index));
         link.map_or(Ok(None), |link| self.compression.receive(link, part))
     }
 
@@ -471,8 +471,8 @@ impl Transport {
     pub fn say_leaving(&mut self) -> bool {
         let mut is_seen = true;
         for (_, peer) in self.peers.iter_mut() {
-            let place = peer.connectivity.link(Carries::Requests);
-            if let Some(link) = place.and_then(|place| self.links.at(place)) {
+            let index = peer.connectivity.link(Carries::Requests);
+            if let Some(link) = index.and_then(|index| self.links.at(index)) {
                 is_seen &=
                     !peer.connectivity.has_unsent() && peer.in_flight.say_leaving(link.output());
             }
