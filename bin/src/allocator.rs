@@ -8,7 +8,6 @@ use std::sync::{LazyLock, OnceLock};
 
 use ringlane_serve::{Allocator, AllocatorUsage};
 use ringlane_store::{CountingAllocator, DefragHooks, UsableSize};
-use tikv_jemalloc_ctl::{epoch, stats};
 use tikv_jemallocator::Jemalloc;
 
 use crate::mapped::{self, is_mapped};
@@ -55,7 +54,8 @@ pub fn introduce() {
 /// Restarts the allocator's background threads, which do not survive a fork.
 pub fn after_fork() {
     // If this fails, the threads that free memory return it to the system themselves.
-    let _ = tikv_jemalloc_ctl::background_thread::write(true);
+    // SAFETY: the documented type of this control.
+    unsafe { write_control(c"background_thread", true) };
 }
 
 /// What every allocation of jemalloc is aligned to on the architectures that we know, in bytes.
@@ -170,7 +170,7 @@ const SPARSE_PART: usize = 4;
 /// Larger allocations have pages of their own. jemalloc is built for pages of 4 KiB on x86-64, and 64 KiB on Arm.
 static SHARED_PAGE_BYTES_MAX: LazyLock<usize> = LazyLock::new(|| {
     // SAFETY: the documented type of this control.
-    let page_bytes = unsafe { tikv_jemalloc_ctl::raw::read::<usize>(b"arenas.page\0") };
+    let page_bytes = unsafe { read_control::<usize>(c"arenas.page") };
     page_bytes.map_or(0, |bytes| bytes * 7 / 2)
 });
 
@@ -244,16 +244,18 @@ fn is_aligned_anyway(layout: Layout) -> bool {
 
 fn usage() -> AllocatorUsage {
     // The numbers are those of the last epoch; a failure leaves them a little old.
-    let _ = epoch::advance();
-    let (active, resident) =
-        (stats::active::read().unwrap_or(0), stats::resident::read().unwrap_or(0));
-    let books = stats::metadata::read().unwrap_or(0);
+    // SAFETY: the documented type of this control.
+    unsafe { write_control(c"epoch", 1u64) };
+    // SAFETY: the documented type of these statistics.
+    let [allocated, active, resident, metadata] =
+        [c"stats.allocated", c"stats.active", c"stats.resident", c"stats.metadata"]
+            .map(|name| unsafe { read_control::<usize>(name) }.unwrap_or(0));
     let mapped = mapped::handed_out();
     AllocatorUsage {
-        allocated: stats::allocated::read().unwrap_or(0) + mapped,
+        allocated: allocated + mapped,
         active: active + mapped,
         resident: resident + mapped,
-        free: resident.saturating_sub(active + books),
+        free: resident.saturating_sub(active + metadata),
     }
 }
 
@@ -267,7 +269,7 @@ pub fn flush_thread_cache() {
 
 fn set_thread_cache(is_on: bool) {
     // SAFETY: the documented type of this control. If it fails, the cache stays as it is.
-    let _ = unsafe { tikv_jemalloc_ctl::raw::write(b"thread.tcache.enabled\0", is_on) };
+    unsafe { write_control(c"thread.tcache.enabled", is_on) };
 }
 
 /// Runs a control of jemalloc that neither reads nor writes a value. If it fails, free memory stays where it is.
@@ -275,6 +277,29 @@ fn control(name: &CStr) {
     let (none, no_length) = (std::ptr::null_mut(), std::ptr::null_mut());
     // SAFETY: the name ends in a zero byte, and no value is passed.
     unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), none, no_length, std::ptr::null_mut(), 0) };
+}
+
+/// Returns the value of a control of jemalloc, or `None` if there is no such control.
+///
+/// # Safety
+/// `T` is the documented type of the control.
+unsafe fn read_control<T: Default>(name: &CStr) -> Option<T> {
+    let (mut value, mut length) = (T::default(), size_of::<T>());
+    let (old, new) = ((&raw mut value).cast(), std::ptr::null_mut());
+    // SAFETY: the name ends in a zero byte, and jemalloc writes at most `length` bytes of a valid `T`.
+    let failed = unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), old, &raw mut length, new, 0) };
+    (failed == 0).then_some(value)
+}
+
+/// Sets a control of jemalloc, and ignores a failure.
+///
+/// # Safety
+/// `T` is the documented type of the control.
+unsafe fn write_control<T>(name: &CStr, mut value: T) {
+    let (old, no_length, new) =
+        (std::ptr::null_mut(), std::ptr::null_mut(), (&raw mut value).cast());
+    // SAFETY: the name ends in a zero byte, and jemalloc reads one `T`.
+    unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), old, no_length, new, size_of::<T>()) };
 }
 
 #[cfg(test)]
@@ -313,9 +338,9 @@ mod tests {
     fn defragmentation_covers_every_class_that_shares_pages() {
         // SAFETY: the documented types of these controls.
         let largest: usize = unsafe {
-            let classes: u32 = tikv_jemalloc_ctl::raw::read(b"arenas.nbins\0").unwrap();
+            let classes: u32 = read_control(c"arenas.nbins").unwrap();
             let name = format!("arenas.bin.{}.size\0", classes - 1);
-            tikv_jemalloc_ctl::raw::read(name.as_bytes()).unwrap()
+            read_control(CStr::from_bytes_with_nul(name.as_bytes()).unwrap()).unwrap()
         };
         assert_eq!(*SHARED_PAGE_BYTES_MAX, largest);
     }
@@ -377,9 +402,19 @@ mod tests {
     fn purging_and_decay_are_as_asked_for() {
         purge();
         // SAFETY: the documented type of this option.
-        let decay: isize = unsafe { tikv_jemalloc_ctl::raw::read(b"opt.dirty_decay_ms\0") }
-            .expect("the option exists");
+        let decay: isize =
+            unsafe { read_control(c"opt.dirty_decay_ms") }.expect("the option exists");
         assert_eq!(decay, 500);
-        assert_eq!(tikv_jemalloc_ctl::background_thread::read(), Ok(true));
+        // SAFETY: the documented type of this control.
+        assert_eq!(unsafe { read_control(c"background_thread") }, Some(true));
+    }
+
+    #[test]
+    fn the_thread_cache_can_be_turned_off_and_on() {
+        for is_on in [false, true] {
+            set_thread_cache(is_on);
+            // SAFETY: the documented type of this control.
+            assert_eq!(unsafe { read_control(c"thread.tcache.enabled") }, Some(is_on));
+        }
     }
 }
