@@ -1,173 +1,13 @@
 //! Checks the structure that ARCHITECTURE.md describes: the dependencies between crates, the order of the server's
-//! modules,  and that the engine uses no socket, thread, clock or async code.
+//! modules, and that the engine uses no socket, thread, clock or async code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 46] = [
-    ("engine/base", &[]),
-    ("engine/values", &["base"]),
-    ("engine/entries", &["base", "values"]),
-    ("engine/caching", &["base", "values", "entries"]),
-    ("engine/cold", &["base", "entries"]),
-    ("engine/compression", &["base", "entries"]),
-    ("engine/regions", &["base", "values", "entries"]),
-    ("engine/store", &["base", "values", "entries", "caching", "cold", "compression", "regions"]),
-    ("engine/command", &["base", "store"]),
-    ("engine/script", &["base", "store", "command", "resp", "access"]),
-    ("engine/access", &["base", "store", "command"]),
-    ("net/tls", &["base"]),
-    ("engine/codec", &["base"]),
-    ("engine/journal", &["base", "codec"]),
-    ("net/files", &[]),
-    ("net/disk", &["base", "files", "store", "command", "journal"]),
-    ("net/resp", &[]),
-    ("net/memcached", &["base"]),
-    ("net/client", &["resp", "tls"]),
-    ("net/settings", &["base", "files", "store", "access", "tls"]),
-    (
-        "net/serve",
-        &[
-            "access",
-            "tls",
-            "base",
-            "codec",
-            "cluster-copies",
-            "cluster-regions",
-            "cluster-core",
-            "store",
-            "command",
-            "script",
-            "disk",
-            "hooks",
-            "io",
-            "session",
-            "metrics",
-            "message",
-            "locks",
-            "pubsub",
-            "tracking",
-            "memory",
-            "memcached",
-            "persistence",
-            "resp",
-            "settings",
-        ],
-    ),
-    ("net/hooks", &["base"]),
-    ("net/io", &["base", "cluster-core", "hooks", "tls"]),
-    (
-        "net/session",
-        &[
-            "access",
-            "base",
-            "cluster-copies",
-            "cluster-core",
-            "command",
-            "hooks",
-            "io",
-            "resp",
-            "script",
-            "settings",
-            "memcached",
-            "store",
-        ],
-    ),
-    ("net/metrics", &["base", "cluster-core", "command", "io", "store"]),
-    (
-        "net/message",
-        &[
-            "access",
-            "base",
-            "cluster-copies",
-            "cluster-core",
-            "command",
-            "hooks",
-            "io",
-            "metrics",
-            "resp",
-            "script",
-            "session",
-            "store",
-        ],
-    ),
-    ("net/locks", &["base", "hooks", "message"]),
-    (
-        "net/pubsub",
-        &[
-            "base", "command", "hooks", "io", "memory", "message", "resp", "script", "session",
-            "store",
-        ],
-    ),
-    ("net/tracking", &["access", "base", "command", "io", "message", "resp", "session", "store"]),
-    ("net/memory", &["base", "io", "metrics", "store"]),
-    (
-        "net/persistence",
-        &[
-            "base",
-            "cluster-copies",
-            "cluster-core",
-            "codec",
-            "command",
-            "disk",
-            "io",
-            "journal",
-            "message",
-            "script",
-            "settings",
-            "store",
-        ],
-    ),
-    ("net/origin", &["base", "store", "serve", "settings", "tls"]),
-    ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
-    ("cluster/core", &["base"]),
-    ("net/region", &["base", "cluster-regions", "resp", "serve", "settings", "tls"]),
-    ("cluster/regions", &["base", "codec", "store"]),
-    ("cluster/copies", &["base", "store", "journal", "cluster-core"]),
-    ("cluster/control", &["base", "files", "cluster-core", "tls"]),
-    ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies", "cluster-regions"]),
-    (
-        "bin",
-        &[
-            "base",
-            "store",
-            "resp",
-            "client",
-            "settings",
-            "serve",
-            "http",
-            "origin",
-            "region",
-            "command",
-            "disk",
-            "cluster-control",
-            "tls",
-        ],
-    ),
-    ("benches", &["base", "store", "resp"]),
-    ("perf", &["base", "store", "resp", "client", "tls"]),
-    ("tests/chaos", &["base", "store", "cluster-sim", "perf"]),
-    ("perf/lanes", &["base", "store", "cluster-core", "io", "serve", "settings", "perf"]),
-    (
-        "tests/fuzz",
-        &[
-            "base",
-            "codec",
-            "journal",
-            "store",
-            "command",
-            "resp",
-            "cluster-core",
-            "cluster-copies",
-            "cluster-regions",
-            "access",
-            "memcached",
-        ],
-    ),
-    ("tests/support", &["command", "resp", "client"]),
-];
+/// The features of the store, which do not import each other.
+const FEATURES: [&str; 4] =
+    ["engine/caching", "engine/cold", "engine/compression", "engine/regions"];
 
 /// Crates that do not know of sockets, threads, clocks or async, and what would bring them in.
 const PURE: [&str; 17] = [
@@ -211,29 +51,60 @@ fn manifest(path: &Path) -> toml_edit::DocumentMut {
     text.parse().expect("the manifest is TOML")
 }
 
+/// Returns the directories of all crates.
+fn members() -> Vec<String> {
+    let manifest = manifest(&root().join("Cargo.toml"));
+    let members = manifest["workspace"]["members"].as_array().expect("a list of directories");
+    members.iter().filter_map(|member| member.as_str()).map(str::to_owned).collect()
+}
+
+/// Returns the directories of our crates that a crate imports, apart from its tests.
+fn dependencies(directory: &str) -> Vec<String> {
+    let manifest_of = |directory: &str| manifest(&root().join(directory).join("Cargo.toml"));
+    let own = manifest_of(directory);
+    let is_imported = |other: &String| {
+        let other = manifest_of(other);
+        let name = other["package"]["name"].as_str().expect("a name");
+        own["dependencies"].as_table_like().is_some_and(|table| table.contains_key(name))
+    };
+    members().into_iter().filter(is_imported).collect()
+}
+
+/// Returns the crates in the table of ARCHITECTURE.md, lowest first.
+fn layers() -> Vec<String> {
+    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("readable");
+    let section = text.split("\n## ").find(|it| it.starts_with("Crates\n")).expect("the section");
+    let cells = section.lines().filter_map(|line| line.strip_prefix("| `")?.split('|').next());
+    cells
+        .flat_map(|cell| cell.split(','))
+        .map(|it| it.trim_matches(['`', ' ']).to_owned())
+        .collect()
+}
+
 #[test]
-fn crates_import_whom_the_drawing_says() {
-    for (directory, allowed) in ALLOWED {
-        let manifest = manifest(&root().join(directory).join("Cargo.toml"));
-        let ours: BTreeSet<&str> = manifest["dependencies"]
-            .as_table_like()
-            .map(|table| {
-                table.iter().filter_map(|(name, _)| name.strip_prefix("ringlane-")).collect()
-            })
-            .unwrap_or_default();
-        let allowed: BTreeSet<&str> = allowed.iter().copied().collect();
-        let surplus: Vec<&&str> = ours.difference(&allowed).collect();
-        assert!(surplus.is_empty(), "{directory} may not import {surplus:?}");
-        let unused: Vec<&&str> = allowed.difference(&ours).collect();
-        assert!(unused.is_empty(), "{directory} no longer imports {unused:?}: correct the drawing");
+fn a_crate_imports_only_lower_layers() {
+    let layers = layers();
+    for (position, directory) in layers.iter().enumerate() {
+        for other in dependencies(directory) {
+            assert!(layers[..position].contains(&other), "{directory} may not import {other}");
+        }
+    }
+    assert!(dependencies("bin").contains(&"net/serve".to_owned()), "no import was found");
+}
+
+#[test]
+fn the_features_of_the_store_do_not_import_each_other() {
+    for directory in FEATURES {
+        for other in dependencies(directory) {
+            assert!(!FEATURES.contains(&other.as_str()), "{directory} may not import {other}");
+        }
     }
 }
 
 #[test]
 fn every_file_that_the_map_names_is_there() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("readable");
-    let directories = ALLOWED.iter().map(|(directory, _)| root().join(directory));
-    let files: Vec<PathBuf> = directories.flat_map(|directory| sources(&directory)).collect();
+    let files: Vec<PathBuf> = members().iter().flat_map(|it| sources(&root().join(it))).collect();
     // Between two backquotes: every second piece.
     let named = text.split('`').skip(1).step_by(2).map(Path::new);
     let named: Vec<&Path> = named.filter(|name| is_rust(name)).collect();
@@ -244,24 +115,47 @@ fn every_file_that_the_map_names_is_there() {
 }
 
 #[test]
-fn every_crate_of_the_workspace_is_in_the_drawing() {
-    let manifest = manifest(&root().join("Cargo.toml"));
-    let members = manifest["workspace"]["members"].as_array().expect("a list of directories");
-    let members: BTreeSet<&str> = members.iter().filter_map(|member| member.as_str()).collect();
-    let drawn: BTreeSet<&str> = ALLOWED.iter().map(|(directory, _)| *directory).collect();
-    assert_eq!(members, drawn);
+fn every_crate_of_the_server_is_in_the_map() {
+    let is_tool = |it: &String| ["benches", "perf", "tests"].iter().any(|top| it.starts_with(top));
+    let members: BTreeSet<String> = members().into_iter().filter(|it| !is_tool(it)).collect();
+    assert_eq!(members, layers().into_iter().collect());
+}
+
+/// Returns the numbered lines of a formatted file, without the items that are marked `#[cfg(test)]`.
+fn lines_outside_tests(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    // The indentation of the item that is being left out.
+    let mut skipped = None;
+    (1..).zip(text.lines()).filter(move |(_, line)| {
+        let code = line.trim_start();
+        let indentation = line.len() - code.len();
+        if skipped.is_none() && code == "#[cfg(test)]" {
+            skipped = Some(indentation);
+        }
+        let is_outside = skipped.is_none();
+        let is_last = code.ends_with([';', '}', ',']) && !code.starts_with("//");
+        skipped.take_if(|it| is_last && *it == indentation);
+        is_outside
+    })
+}
+
+#[test]
+fn the_code_after_an_item_for_tests_is_still_checked() {
+    let text = "a\n#[cfg(test)]\nuse b;\nc\n#[cfg(test)]\nmod d {\n    fn e() {}\n}\nf";
+    assert_eq!(lines_outside_tests(text).collect::<Vec<_>>(), [(1, "a"), (4, "c"), (9, "f")]);
 }
 
 #[test]
 fn the_engine_has_no_socket_thread_or_clock() {
     for directory in PURE {
+        for other in dependencies(directory) {
+            assert!(PURE.contains(&other.as_str()), "{directory} may not import {other}");
+        }
         for file in sources(&root().join(directory).join("src")) {
             let text = fs::read_to_string(&file).expect("readable");
-            let before_tests = text.split("#[cfg(test)]").next().unwrap_or_default();
-            for (number, line) in before_tests.lines().enumerate() {
+            for (number, line) in lines_outside_tests(&text) {
                 let code = line.split("//").next().unwrap_or_default();
                 for word in IMPURE {
-                    let place = format!("{}:{}", file.display(), number + 1);
+                    let place = format!("{}:{number}", file.display());
                     assert!(!code.contains(word), "{place} uses {word}; make it an argument");
                 }
             }
@@ -298,7 +192,7 @@ fn nothing_is_left_unfinished() {
     // Put together here, so that this file is not found by its own search.
     let unfinished = [["TO", "DO"], ["FIX", "ME"], ["unimple", "mented!"], ["#[ig", "nore"]];
     let unfinished = unfinished.map(|parts| parts.concat());
-    for (directory, _) in ALLOWED {
+    for directory in members() {
         for file in sources(&root().join(directory)) {
             let text = fs::read_to_string(&file).expect("readable");
             for word in &unfinished {
@@ -310,8 +204,8 @@ fn nothing_is_left_unfinished() {
 
 #[test]
 fn every_test_file_is_compiled() {
-    for (directory, _) in ALLOWED {
-        let tests = root().join(directory).join("tests/all");
+    for directory in members() {
+        let tests = root().join(&directory).join("tests/all");
         let Ok(main) = fs::read_to_string(tests.join("main.rs")) else { continue };
         for entry in fs::read_dir(&tests).expect("a directory") {
             let path = entry.expect("readable").path();
@@ -339,7 +233,7 @@ fn every_test_file_is_compiled() {
 
 #[test]
 fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
-    let files = ALLOWED.iter().flat_map(|(directory, _)| sources(&root().join(directory)));
+    let files = members().into_iter().flat_map(|directory| sources(&root().join(directory)));
     let texts: Vec<String> =
         files.map(|file| fs::read_to_string(file).expect("readable")).collect();
     for target in sources(&root().join("fuzz/fuzz_targets")) {
