@@ -27,7 +27,7 @@ impl Losses {
     /// Returns the rows that need a full sync. `row_of` gives the row that replicates a shard.
     #[inline]
     pub fn take(&mut self, store: &mut Store, row_of: fn(Shard) -> Shard) -> Option<ShardSet> {
-        if !self.is_suspended && !store.has_lost_shards() {
+        if !self.is_suspended && !store.cold().has_lost_shards() {
             return None;
         }
         let (mut rows, now) = (ShardSet::default(), store.now().steady);

@@ -107,8 +107,8 @@ impl Forgetting {
                 return;
             }
             self.unvisited.remove(shard);
-            let seen = store.seen(shard);
-            if seen == store.forgotten(shard) {
+            let seen = store.regions().seen(shard);
+            if seen == store.regions().forgotten(shard) {
                 continue;
             }
             charge(&mut allowance, seen);
@@ -122,7 +122,7 @@ impl Forgetting {
                 Reports::Nobody => self.discard(&ShardSet::from_iter([shard])),
                 Reports::Incomplete => drop(self.history.remove(shard)),
             }
-            if store.has_tombstones(shard)
+            if store.regions().has_tombstones(shard)
                 && let Some(report) = self.confirmed.remove(shard)
             {
                 store.forget_up_to(shard, &report);

@@ -220,7 +220,7 @@ pub fn decode<'a, H: Wire<'a>>(
 
 /// The newest version whose contents all replicas of this store can read.
 pub fn newest_version(store: &Store) -> u8 {
-    match (store.summarizes(), store.accepts_flags()) {
+    match (store.regions().summarizes(), store.accepts_flags()) {
         (false, _) => COMPRESSED_VERSION,
         (true, false) => LISTING_VERSION,
         (true, true) => FLAGS_VERSION,

@@ -54,6 +54,6 @@ impl Turn<'_> {
 
     /// Charges for a look at the vectors of a shard.
     pub fn charge(&mut self, shard: Shard) {
-        charge(&mut self.allowance, self.store.seen(shard));
+        charge(&mut self.allowance, self.store.regions().seen(shard));
     }
 }

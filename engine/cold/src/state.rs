@@ -282,6 +282,7 @@ impl Cold {
         self.countdowns.write_pause > 0 || self.in_flight.are_reads_stalled()
     }
 
+    /// Returns for how many read timeouts the disk has been stalled, if it is.
     #[inline]
     pub fn stall_timeouts(&self) -> Option<u64> {
         self.in_flight.stalled_ms().map(|ms| 1 + ms / self.options.read_timeout_ms)

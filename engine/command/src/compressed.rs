@@ -20,7 +20,7 @@ pub fn exceeds_decompression_limit(
     limits: HandlerLimits,
 ) -> bool {
     args.len() > 2
-        && store.has_had_dictionaries()
+        && store.compression().has_had_dictionaries()
         && spec.keys != Keys::First
         && exceeds_limit(store, spec, args, database, limits)
 }

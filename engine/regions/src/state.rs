@@ -232,11 +232,13 @@ impl Regions {
         self.sizes.bytes += size_of_val(&self.shards[..]);
     }
 
+    /// Covers the writes that the shard has applied.
     #[inline]
     pub fn seen(&self, shard: Shard) -> &VersionVector {
         self.shard(shard).map_or_else(|| &BLANK.seen, |it| &it.seen)
     }
 
+    /// Covers the writes whose tombstones may be gone.
     #[inline]
     pub fn forgotten(&self, shard: Shard) -> &VersionVector {
         self.shard(shard).map_or_else(|| &BLANK.forgotten, |it| &it.forgotten)

@@ -140,7 +140,7 @@ impl Store {
 
     #[cold]
     fn make_bytes(&mut self, cell: usize, outside: usize, max: usize) -> Result<(), OutOfMemory> {
-        if self.loading.overflows() && !self.has_spillable() {
+        if self.loading.overflows() && !self.cold.has_spillable() {
             return Ok(());
         }
         let alone_max = self.alone_max(max);
@@ -173,7 +173,7 @@ impl Store {
                 units += self.drain(DEBT_UNITS / 4).max(1);
                 continue;
             }
-            if self.free_space_is_due(true, self.has_cold_values()) {
+            if self.free_space_is_due(true, self.cold.has_values()) {
                 let moved = self.entries.compact(DEBT_UNITS / 4);
                 if moved > 0 {
                     units += moved;
@@ -245,11 +245,11 @@ impl Store {
             };
         }
         let policy = match self.limits().policy {
-            Policy::NoEviction if self.has_spillable() => Policy::Adaptive,
+            Policy::NoEviction if self.cold.has_spillable() => Policy::Adaptive,
             policy => policy,
         };
         // A search that is bound to end in waiting would only age the entries that it passes.
-        if !is_urgent && self.is_cold_lagging() && self.has_spillable() {
+        if !is_urgent && self.cold.is_lagging() && self.cold.has_spillable() {
             self.cold.refuse_spill();
             return VictimFate::Waits;
         }
@@ -378,7 +378,7 @@ impl Store {
     pub fn is_full(&mut self) -> bool {
         let refused = self.stats().refused;
         let is_full = self.context().is_replica_full
-            || (!self.has_spillable() && self.make_room(PAGE_BYTES, 0, 0).is_err());
+            || (!self.cold.has_spillable() && self.make_room(PAGE_BYTES, 0, 0).is_err());
         self.entries.stats_mut().refused = refused;
         is_full
     }
@@ -398,7 +398,7 @@ impl Store {
         self.used_bytes() > max
             && !(self.is_loading() || self.loading.overflows())
             && self.make_bytes(0, 0, max).is_err()
-            && !self.has_spillable()
+            && !self.cold.has_spillable()
     }
 
     /// Whether the policy is sure to find enough victims to get below the limit.

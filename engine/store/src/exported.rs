@@ -118,7 +118,7 @@ impl Store {
     ) -> R {
         if let OwnedValue::Compressed(value) = value
             && (self.is_scratch()
-                || (value.as_stored().codec.is_long() && self.has_had_long_values()))
+                || (value.as_stored().codec.is_long() && self.compression.has_had_long_values()))
             && let Some(stored) = self.compression.hold_dictionary(value)
         {
             let result = write(self, Payload::compressed(stored));

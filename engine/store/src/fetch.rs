@@ -49,7 +49,7 @@ impl Store {
     /// Whether some value may be compressed or cold, so that a read may have to wait. Once true, it stays so.
     #[inline]
     pub fn encodes_values(&self) -> bool {
-        self.has_cold_file() | self.compression.is_used()
+        self.cold.is_on() | self.compression.is_used()
     }
 
     /// The work of decompressing a key's value, in the units of `Budget`. There is none if a ticket has done it.
@@ -63,13 +63,13 @@ impl Store {
     /// Whether some value of this node may need a ticket. Once true, it stays so.
     #[inline]
     pub fn may_fetch(&self) -> bool {
-        self.has_cold_file() || self.has_had_long_values()
+        self.cold.is_on() || self.compression.has_had_long_values()
     }
 
     /// Whether some value of this store needs a ticket, because it is cold, or long and compressed.
     #[inline]
     pub fn has_values_to_fetch(&self) -> bool {
-        self.has_cold_values() || (self.compression.has_long_values() && !self.is_scratch())
+        self.cold.has_values() || (self.compression.has_long_values() && !self.is_scratch())
     }
 
     /// Whether the accessors work on this key now. A value that no ticket holds stays readable only until the next
@@ -150,8 +150,8 @@ impl Store {
 
     /// Whether a save has to fail, because the disk is stalled and its fetches would soon evict every cold key.
     pub fn is_too_stalled_to_save(&self) -> bool {
-        self.has_cold_values()
-            && self.cold_stall_timeouts().is_some_and(|it| it >= BACKGROUND_STALL_TIMEOUTS_MAX / 2)
+        self.cold.has_values()
+            && self.cold.stall_timeouts().is_some_and(|it| it >= BACKGROUND_STALL_TIMEOUTS_MAX / 2)
     }
 
     /// Whether a key's value is only on disk. Unlike commands, copiers also read the keys that have expired.
@@ -170,7 +170,7 @@ impl Fetcher for Store {
     }
 
     fn is_fetched(&self, ticket: &FetchTicket) -> bool {
-        self.is_fetched(ticket)
+        self.cold.is_fetched(ticket)
     }
 
     fn release_ticket(&mut self, ticket: FetchTicket) {

@@ -34,7 +34,8 @@ pub use ringlane_regions::{leave_out, left_out};
 pub fn compare(receiver: &mut Store, sender: &mut Store, shard: Shard) -> Comparison {
     let (mut listing, mut comparison) = (Vec::new(), Comparison::new(shard));
     let allowance = &mut { Allowance::UNLIMITED };
-    let sent = Listing::new(shard).write(sender, receiver.seen(shard), allowance, &mut listing);
+    let sent =
+        Listing::new(shard).write(sender, receiver.regions.seen(shard), allowance, &mut listing);
     let read = comparison.read(receiver, &mut Reader::new(&listing), allowance);
     assert_eq!(
         (sent, read, comparison.evict(receiver, allowance)),

@@ -255,7 +255,7 @@ impl Store {
         let mut used = 0;
         while used < budget && self.reserve_is_low() {
             self.is_restoring_reserve = true;
-            let moved = if self.free_space_is_due(true, self.has_cold_values()) {
+            let moved = if self.free_space_is_due(true, self.cold.has_values()) {
                 self.entries.compact(budget - used)
             } else {
                 0

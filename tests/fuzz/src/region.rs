@@ -102,7 +102,7 @@ impl Region {
             b'd' => _ = store.remove(&key, Removal::Deleted),
             b'e' => _ = store.set_expiry(&key, Some(Due::after(argument.into(), store.now()))),
             b'i' => store.end_incarnation(Shard::FIRST),
-            b'g' => store.forget_up_to(Shard::FIRST, &store.seen(Shard::FIRST).clone()),
+            b'g' => store.forget_up_to(Shard::FIRST, &store.regions().seen(Shard::FIRST).clone()),
             b'm' => store.set_region_memory(Some(usize::from(argument) << 8)),
             b'o' => store.set_summarizes(argument % 2 == 1),
             b'u' => self.protocol.set_slice_units(argument.into()),
@@ -195,7 +195,10 @@ impl Region {
             self.step(60_000);
         }
         assert!(self.unanswered.is_empty());
-        assert_eq!(self.store.seen(Shard::FIRST), self.replica.seen(Shard::FIRST));
+        assert_eq!(
+            self.store.regions().seen(Shard::FIRST),
+            self.replica.regions().seen(Shard::FIRST)
+        );
     }
 }
 

@@ -187,7 +187,7 @@ mod tests {
         let slots: Vec<_> = Shard::all().flat_map(Shard::slots).collect();
         let mut follow = |changes: Changes| {
             replica.replay_encoded(changes.effects(), 0).unwrap();
-            replica.has_tombstones(Shard::FIRST)
+            replica.regions().has_tombstones(Shard::FIRST)
         };
         recorder.hold(&slots, false, &mut primary);
         primary.flush(None);
@@ -202,7 +202,7 @@ mod tests {
             let (mut recorder, key) = (Recorder::new(SLOT_COUNT), primary.key(Database(0), b"k"));
             let mut follow = |changes: Changes| {
                 replica.replay_encoded(changes.effects(), 0).unwrap();
-                (replica.exists(&key), replica.seen(Shard::of(key.slot)).len())
+                (replica.exists(&key), replica.regions().seen(Shard::of(key.slot)).len())
             };
             recorder.hold(&[key.slot], false, &mut primary);
             primary.set(&key, NewValue::Integer(1), Expiry::Never).unwrap();

@@ -256,9 +256,9 @@ fn a_replica_that_loses_values_takes_new_copies_and_then_stops_using_its_disk() 
     });
     assert_eq!(has_lost, [true, true, false]);
     assert_eq!(cluster.count(0..KEYS), KEYS);
-    let before = cluster.world.nodes[2].lane.store.cold_usage().keys;
+    let before = cluster.world.nodes[2].lane.store.cold().usage().keys;
     (0..700).for_each(|_| cluster.world.turns(100));
-    assert!(cluster.world.nodes[2].lane.store.cold_usage().keys > before);
+    assert!(cluster.world.nodes[2].lane.store.cold().usage().keys > before);
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn an_incarnation_continues_across_handovers_and_ends_with_a_failover() {
         let primary = world.primary(shard).unwrap();
         world.nodes[primary].lane.check("SET key value", "+OK");
         world.settle();
-        world.nodes[primary].lane.store.incarnation(shard).unwrap()
+        world.nodes[primary].lane.store.regions().incarnation(shard).unwrap()
     };
     let hand_over = |world: &mut World| {
         let next = (world.primary(shard).unwrap() + 1) % 3;

@@ -360,7 +360,7 @@ impl Session {
             }
             Item::Summarized { shard, dots } => {
                 subscriptions.source_of_states(shard)?.is_summarized =
-                    !turn.store.seen(shard).covers_all(&dots);
+                    !turn.store.regions().seen(shard).covers_all(&dots);
             }
             Item::ListingPart { shard, listing } => {
                 let source = subscriptions.source_of_states(shard)?;

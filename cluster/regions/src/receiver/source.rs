@@ -65,7 +65,7 @@ impl Source {
     /// Raises `seen` over the writes that have arrived. Returns false if earlier ones are missing.
     pub fn raise_seen(&mut self, shard: Shard, store: &mut Store) -> bool {
         let Some(run) = self.run else { return true };
-        let follows = run.follows(store.seen(shard));
+        let follows = run.follows(store.regions().seen(shard));
         if follows {
             store.raise_seen(shard, run.until);
         }
@@ -78,7 +78,7 @@ impl Source {
         if !holds(Rule::Reset) || (self.scan.is_some() && !holds(Rule::RestartScan)) {
             return None;
         }
-        let (seen, forgotten) = (store.seen(shard), store.forgotten(shard));
+        let (seen, forgotten) = (store.regions().seen(shard), store.regions().forgotten(shard));
         // Without the run, a sender that keeps forgetting would reset the shard again before any scan could end.
         let is_in_run = |dot: &Dot| {
             self.run.is_some_and(|run| {
@@ -96,27 +96,27 @@ impl Source {
     /// The newest version of a tombstone that was forgotten here before the sender had it. The sender's values up to
     /// this version may have been deleted.
     pub fn newest_forgotten(&self, shard: Shard, store: &Store) -> Option<Stamp> {
-        let missed = unknown(store.forgotten(shard), &self.seen, &self.forgotten);
+        let missed = unknown(store.regions().forgotten(shard), &self.seen, &self.forgotten);
         missed.map(|dot| dot.stamp).max().filter(|_| holds(Rule::RefuseOldValues))
     }
 
     /// Like `newest_forgotten`, for one key and the tombstones that were folded here.
     pub fn newest_folded(&self, shard: Shard, state: &State<'_>, store: &Store) -> Option<Stamp> {
         let is_known = |dot| self.seen.covers(dot) || self.forgotten.covers(dot);
-        let floor = store.summaries(shard).horizon(state.subject, state.key, is_known);
+        let floor = store.regions().summaries(shard).horizon(state.subject, state.key, is_known);
         floor.filter(|_| holds(Rule::RefuseSummarizedValues))
     }
 
     /// Whether the vector covers every forgotten tombstone that is missing here.
     pub fn has_missed_only(&self, vector: &VersionVector, shard: Shard, store: &Store) -> bool {
-        unknown(&self.forgotten, store.seen(shard), store.forgotten(shard))
+        unknown(&self.forgotten, store.regions().seen(shard), store.regions().forgotten(shard))
             .all(|dot| vector.covers(dot))
     }
 
     /// Whether the shard was reset and has not been filled since. Only then is `forgotten` ahead of `seen`, so this
     /// survives a failover or a restart.
     pub fn can_refill(&self, shard: Shard, store: &Store) -> bool {
-        !store.seen(shard).covers_all(&store.forgotten(shard).meet(&self.seen))
+        !store.regions().seen(shard).covers_all(&store.regions().forgotten(shard).meet(&self.seen))
     }
 
     /// Whether the sender has had something for too long that is missing here.

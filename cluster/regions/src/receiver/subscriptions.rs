@@ -143,7 +143,7 @@ impl Subscriptions {
         if !self.confirmed.has(shard) {
             self.confirmed.insert(shard);
             self.needs_routine_scan.insert(shard);
-            if !must_reset && turn.store.seen(shard).covers_all(seen) {
+            if !must_reset && turn.store.regions().seen(shard).covers_all(seen) {
                 self.catch_up(shard, progress);
             } else {
                 self.needs_scan.insert(shard);
@@ -221,7 +221,7 @@ impl Subscriptions {
         progress: &mut Progress,
         turn: &mut Turn<'_>,
     ) -> Result<Applied, Failure> {
-        if turn.store.is_resetting(shard) {
+        if turn.store.regions().is_resetting(shard) {
             return Ok(Applied::Blocked(shard));
         }
         let source = self.sources.get_or_default(shard);
@@ -304,8 +304,10 @@ impl Subscriptions {
     fn subscribe(&mut self, shard: Shard, turn: &Turn<'_>, out: &mut Vec<u8>) {
         self.joining.remove(shard);
         self.requested.insert(shard);
-        let seen =
-            take_changes(&mut self.sources.get_or_default(shard).reported, turn.store.seen(shard));
+        let seen = take_changes(
+            &mut self.sources.get_or_default(shard).reported,
+            turn.store.regions().seen(shard),
+        );
         Instruction::Subscribe { shard, seen }.write(out);
     }
 
@@ -322,7 +324,7 @@ impl Subscriptions {
         if source.scan.is_some() || source.scanned.is_some() {
             return;
         }
-        if source.take_overdue(turn.store.seen(shard), turn.now) {
+        if source.take_overdue(turn.store.regions().seen(shard), turn.now) {
             self.needs_scan.insert(shard);
         }
         if turn.now >= source.routine_scan_at {
@@ -402,7 +404,7 @@ impl Subscriptions {
             [(needed, ScanKind::Missing, SCANS_MAX), (routine, ScanKind::Routine, SCANS_MAX / 2)]
         {
             for shard in shards.iter().take(limit.saturating_sub(self.scanning.len())) {
-                if turn.store.is_resetting(shard) {
+                if turn.store.regions().is_resetting(shard) {
                     // Its states could not be merged yet, and would hold up those of the other shards.
                     self.due = self.due.min(turn.now.plus(RETRY_MS));
                 } else if self.has_room(shard, turn, out) {
@@ -457,7 +459,7 @@ impl Subscriptions {
 }
 
 fn report_seen(source: &mut Source, shard: Shard, turn: &Turn<'_>, out: &mut Vec<u8>) {
-    let seen = take_changes(&mut source.reported, turn.store.seen(shard));
+    let seen = take_changes(&mut source.reported, turn.store.regions().seen(shard));
     if !seen.is_empty() {
         Instruction::Seen { shard, seen }.write(out);
     }

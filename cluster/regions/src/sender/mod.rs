@@ -116,7 +116,7 @@ impl<T> Sender<T> {
     /// When the store's latest changes are to be sent.
     #[inline]
     pub fn batch_due(&self, store: &Store) -> Option<Millis> {
-        (self.has_sessions() && store.has_changed_shards()).then_some(self.next_batch_at)
+        (self.has_sessions() && store.regions().has_changed_shards()).then_some(self.next_batch_at)
     }
 
     pub fn due(&self, now: Millis) -> Option<Millis> {

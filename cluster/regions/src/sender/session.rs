@@ -350,7 +350,7 @@ impl<T> Session<T> {
                     continue;
                 }
             }
-            if !shard_sender.has_reported(turn.store.seen(shard)) {
+            if !shard_sender.has_reported(turn.store.regions().seen(shard)) {
                 self.unreported.insert(shard);
             }
             turn.charge(shard);
@@ -406,7 +406,7 @@ impl<T> Session<T> {
             invalidated: if items.is_empty() {
                 VersionVector::default()
             } else {
-                turn.store.applied_invalidations().clone()
+                turn.store.regions().applied_invalidations().clone()
             },
         };
         (self.answers, self.answered_at) = (self.answers + 1, turn.now);

@@ -57,8 +57,8 @@ struct Revision(u64, VersionVector);
 
 impl Revision {
     fn of(store: &Store, shard: Shard) -> Self {
-        let summaries = store.summaries(shard);
-        Self(summaries.revision(), summaries.dots().meet(store.seen(shard)))
+        let summaries = store.regions().summaries(shard);
+        Self(summaries.revision(), summaries.dots().meet(store.regions().seen(shard)))
     }
 }
 
@@ -96,7 +96,7 @@ impl ShardSender {
 
     /// Sends what the receiver does not know of the shard's vectors.
     pub fn send_vectors(&mut self, shard: Shard, turn: &Turn<'_>, items: &mut Vec<u8>) {
-        let seen = take_changes(&mut self.seen, turn.store.seen(shard));
+        let seen = take_changes(&mut self.seen, turn.store.regions().seen(shard));
         let forgotten = self.forgotten_of(turn.store, shard);
         let forgotten = take_changes(&mut self.forgotten, &forgotten);
         if !(self.has_reported && seen.is_empty() && forgotten.is_empty()) {
@@ -116,7 +116,7 @@ impl ShardSender {
             self.send_vectors(shard, turn, &mut buffers.items);
         }
         if self.may_list
-            && !turn.store.summaries(shard).is_empty()
+            && !turn.store.regions().summaries(shard).is_empty()
             && holds(Rule::FlushBeforeWrites)
         {
             self.send_flushes(shard, turn, buffers);
@@ -131,28 +131,31 @@ impl ShardSender {
     /// Covers the tombstones that this receiver cannot get in any form.
     fn forgotten_of<'a>(&self, store: &'a Store, shard: Shard) -> Cow<'a, VersionVector> {
         if self.may_list {
-            Cow::Borrowed(store.forgotten(shard))
+            Cow::Borrowed(store.regions().forgotten(shard))
         } else {
-            Cow::Owned(store.forgotten_or_summarized(shard))
+            Cow::Owned(store.regions().forgotten_or_summarized(shard))
         }
     }
 
     fn send_flushes(&mut self, shard: Shard, turn: &mut Turn<'_>, buffers: &mut Buffers) {
-        let Some(incarnation) = turn.store.incarnation(shard) else { return };
+        let Some(incarnation) = turn.store.regions().incarnation(shard) else { return };
         let stamp = self.flushed.get(incarnation).max(self.receiver_seen.get(incarnation));
         buffers.states.clear();
         Listing::write_flushes(turn.store, shard, Dot { stamp, incarnation }, &mut buffers.states);
         if !buffers.states.is_empty() {
-            self.flushed.raise(Dot { stamp: turn.store.seen(shard).get(incarnation), incarnation });
+            self.flushed.raise(Dot {
+                stamp: turn.store.regions().seen(shard).get(incarnation),
+                incarnation,
+            });
             Item::Flushes { shard, listing: &buffers.states }.write(&mut buffers.items);
             turn.allowance.bytes = turn.allowance.bytes.saturating_sub(buffers.states.len());
         }
     }
 
     fn send_recent(&mut self, shard: Shard, turn: &mut Turn<'_>, buffers: &mut Buffers) -> Sent {
-        let Some(incarnation) = turn.store.incarnation(shard) else { return Sent::All };
+        let Some(incarnation) = turn.store.regions().incarnation(shard) else { return Sent::All };
         let last_in = |seen: &VersionVector| Dot { stamp: seen.get(incarnation), incarnation };
-        let newest = last_in(turn.store.seen(shard));
+        let newest = last_in(turn.store.regions().seen(shard));
         let current = self.cursor.filter(|cursor| cursor.dot().incarnation == incarnation);
         let mut cursor =
             current.unwrap_or_else(|| RecentCursor::after(last_in(&self.receiver_seen)));
@@ -210,9 +213,9 @@ impl ShardSender {
         if job.seen.is_none() && job.kind == ScanKind::Listing {
             self.listed = Some(Revision::of(turn.store, shard));
         }
-        let seen = job.seen.get_or_insert_with(|| turn.store.seen(shard).clone());
+        let seen = job.seen.get_or_insert_with(|| turn.store.regions().seen(shard).clone());
         // A scan carries the writes of all regions, because their origin may be cut off or gone.
-        let own = turn.store.incarnation(shard);
+        let own = turn.store.regions().incarnation(shard);
         let is_sent = |dot: Dot| holds(Rule::ScanRelays) || Some(dot.incarnation) == own;
         let wants = |dot| is_sent(dot) && (is_full || !self.receiver_seen.covers(dot));
         buffers.states.clear();
@@ -234,7 +237,7 @@ impl ShardSender {
         }
         if sent == Sent::All {
             self.send_vectors(shard, turn, &mut buffers.items);
-            let dots = turn.store.summaries(shard).dots();
+            let dots = turn.store.regions().summaries(shard).dots();
             if self.may_list
                 && job.kind != ScanKind::Listing
                 && !self.receiver_seen.covers_all(&dots)

@@ -98,7 +98,7 @@ fn close_uninformed_lanes(region: &mut Region, at: u64) {
         lane.store.review_broadcast();
         let own = Shard::all()
             .zip(&region.owners)
-            .filter(|it| *it.1 == index && lane.store.knows_invalidations());
+            .filter(|it| *it.1 == index && lane.store.regions().knows_invalidations());
         lane.protocol.set_shards(&own.map(|it| it.0).collect(), now);
     }
 }
@@ -231,7 +231,7 @@ impl Trace {
     fn forget(&mut self, region: usize, shard: Shard) {
         let region = &mut self.world.regions[region];
         region.on_lane(region.owners[shard.index()], self.world.at, |lane| {
-            lane.store.forget_up_to(shard, &lane.store.seen(shard).clone());
+            lane.store.forget_up_to(shard, &lane.store.regions().seen(shard).clone());
         });
     }
 
@@ -310,8 +310,8 @@ impl Trace {
         let lane = here.owners[0];
         self.announce(region, [target.clone()]);
         let store = &self.world.regions[region].lanes[lane].store;
-        let incarnation = store.incarnation(first_shard).unwrap();
-        let dot = Dot { stamp: store.seen(first_shard).get(incarnation), incarnation };
+        let incarnation = store.regions().incarnation(first_shard).unwrap();
+        let dot = Dot { stamp: store.regions().seen(first_shard).get(incarnation), incarnation };
         let (ended_at, writes_before) = (self.world.at, self.writes.len());
         self.invalidations.push(Invalidation {
             region,

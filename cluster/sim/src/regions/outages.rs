@@ -187,7 +187,7 @@ fn regions_that_reset_each_other_keep_what_both_hold() {
     for (region, key) in deleted.iter().enumerate() {
         world.delete(region, key);
         world.on_stores(region, |store| {
-            store.forget_up_to(Shard::FIRST, &store.seen(Shard::FIRST).clone());
+            store.forget_up_to(Shard::FIRST, &store.regions().seen(Shard::FIRST).clone());
         });
     }
     world.heal();

@@ -267,7 +267,7 @@ fn resets_take_a_few_shards_at_a_time_but_a_flush_takes_all() {
     world.on_stores(0, |store| {
         Shard::all()
             .take(64)
-            .for_each(|shard| store.forget_up_to(shard, &store.seen(shard).clone()));
+            .for_each(|shard| store.forget_up_to(shard, &store.regions().seen(shard).clone()));
     });
     world.run_for(1000);
     world.stalled.clear();

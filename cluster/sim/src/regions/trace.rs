@@ -230,7 +230,7 @@ impl Trace {
             }),
             Operation::Flush => self.flush(index),
             Operation::Forget(shard) => region.on_lane(region.owners[shard.index()], at, |lane| {
-                lane.store.forget_up_to(shard, &lane.store.seen(shard).clone());
+                lane.store.forget_up_to(shard, &lane.store.regions().seen(shard).clone());
             }),
             Operation::Move(shard, succession) => {
                 region.move_shard(shard, self.random.usize(..region.lanes.len()), succession, at);
@@ -266,13 +266,14 @@ impl Trace {
         let applied =
             self.knowledge(region).about(shard, key).into_iter().filter_map(Fact::dot).max();
         let dot = self.world.regions[region].on_key(key, at, |store, key| {
-            let before = store.seen(shard).clone();
+            let before = store.regions().seen(shard).clone();
             // The command counts even if the store has given it no dot.
             let stamp = Stamp::at(store.now().wall)
                 .max(applied.map_or(Stamp(0), |dot| Stamp(dot.stamp.0 + 1)));
             let owed = Dot { stamp, incarnation: Incarnation(0) };
-            command(store, key)
-                .then(|| store.seen(shard).iter().find(|dot| !before.covers(*dot)).unwrap_or(owed))
+            command(store, key).then(|| {
+                store.regions().seen(shard).iter().find(|dot| !before.covers(*dot)).unwrap_or(owed)
+            })
         });
         let Some(dot) = dot else { return Ok(()) };
         self.written.entry(key).or_default().insert(self.operation, dot);

@@ -258,7 +258,7 @@ pub fn import_waits_for_disk(store: &impl Host, bytes: usize) -> bool {
 /// Whether this many bytes do not fit into memory before the disk has caught up, under any policy.
 fn is_short_until_written(store: &impl Host, bytes: usize) -> bool {
     store.cold().hand.has_marks()
-        && store.cold().is_cold_lagging()
+        && store.cold().is_lagging()
         && free_bytes(store) < bytes.saturating_add(PAGE_BYTES)
 }
 

@@ -26,7 +26,7 @@ const DISPLACED_MAX: usize = 64;
 impl Cold {
     /// Counts a hit as cold if the key's value is on disk. This is for commands that read it without `Store::get`.
     pub fn count_hit_if_cold(&mut self, entries: &mut Entries, key: &Key<'_>) {
-        if self.has_cold_values() {
+        if self.has_values() {
             let value = entries.find_entry(key).and_then(|(_, entry)| entry.cold());
             entries.stats_mut().cold.hits += u64::from(value.is_some_and(|it| self.is_on_disk(it)));
         }

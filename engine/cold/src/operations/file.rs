@@ -43,7 +43,7 @@ impl Cold {
 
     /// Whether any value is cold, including those of replicas.
     #[inline]
-    pub fn has_cold_values(&self) -> bool {
+    pub fn has_values(&self) -> bool {
         self.keys > 0
     }
 
@@ -58,7 +58,7 @@ impl Cold {
         self.in_flight.note_progress();
     }
 
-    pub fn cold_usage(&self) -> ColdUsage {
+    pub fn usage(&self) -> ColdUsage {
         ColdUsage {
             keys: self.keys as u64,
             live_bytes: self.extents.live_bytes(),

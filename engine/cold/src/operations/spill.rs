@@ -26,7 +26,7 @@ impl Cold {
         matches!(self.spill_room(), SpillRoom::Ready | SpillRoom::Lagging)
     }
 
-    pub fn is_cold_lagging(&self) -> bool {
+    pub fn is_lagging(&self) -> bool {
         self.spill_room() == SpillRoom::Lagging
     }
 
@@ -44,7 +44,7 @@ impl Cold {
     /// Notes that a spill has found no room, and returns the reason.
     pub fn refuse_spill(&mut self) -> Spill {
         self.last_room = Some(self.spill_room());
-        if self.is_cold_lagging() { Spill::Lagging } else { Spill::NoRoom }
+        if self.is_lagging() { Spill::Lagging } else { Spill::NoRoom }
     }
 
     /// The units of upkeep that spills and their searches have used since the last call.

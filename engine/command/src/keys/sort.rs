@@ -252,7 +252,7 @@ fn resolve_lookups(
             // can wait until the value is readable.
             return Err(CommandError::Offload);
         }
-        if context.store.has_had_dictionaries() {
+        if context.store.compression().has_had_dictionaries() {
             units += context.store.decompression_units(&key);
             context.limits.claim(units / UNITS_PER_ELEMENT)?;
         }

@@ -380,7 +380,7 @@ fn pull(receiver: &mut Store, sender: &mut Store) {
     for shard in sender.take_changed_shards().iter() {
         ringlane_store::regions::compare(receiver, sender, shard);
         let (mut allowance, mut encoded) = (Allowance::UNLIMITED, Vec::new());
-        let lacks = |dot| !receiver.seen(shard).covers(dot);
+        let lacks = |dot| !receiver.regions().seen(shard).covers(dot);
         assert_eq!(
             sender.send_scan(&mut Scan::new(shard), lacks, &mut allowance, &mut encoded),
             Sent::All
@@ -391,12 +391,12 @@ fn pull(receiver: &mut Store, sender: &mut Store) {
                 .merge_above(
                     None,
                     &State::read(&mut states).unwrap(),
-                    sender.seen(shard),
+                    sender.regions().seen(shard),
                     &mut allowance,
                 )
                 .unwrap();
         }
-        sender.seen(shard).iter().for_each(|dot| receiver.raise_seen(shard, dot));
+        sender.regions().seen(shard).iter().for_each(|dot| receiver.raise_seen(shard, dot));
     }
 }
 

@@ -236,7 +236,7 @@ impl Region {
         let mode = class.regions;
         lane.store.set_classes(&Classes::default().with(class).unwrap());
         lane.store.set_region(Some(if is_home { "eu" } else { "us" }));
-        let sent = Shard::all().map(|it| lane.store.seen(it).clone()).collect();
+        let sent = Shard::all().map(|it| lane.store.regions().seen(it).clone()).collect();
         Self { lane, scratch: has_scratch.then(Lane::default), mode, is_home, sent }
     }
 
@@ -402,7 +402,7 @@ impl Region {
 
     fn skip_unsent(&mut self) {
         for shard in self.lane.store.take_changed_shards().iter() {
-            self.sent[shard.index()] = self.lane.store.seen(shard).clone();
+            self.sent[shard.index()] = self.lane.store.regions().seen(shard).clone();
         }
     }
 
@@ -411,7 +411,10 @@ impl Region {
         let (store, mut encoded, mut allowance) =
             (&mut self.lane.store, Vec::new(), Allowance::UNLIMITED);
         for shard in store.take_changed_shards().iter() {
-            let sent = std::mem::replace(&mut self.sent[shard.index()], store.seen(shard).clone());
+            let sent = std::mem::replace(
+                &mut self.sent[shard.index()],
+                store.regions().seen(shard).clone(),
+            );
             let lacks = |dot| !sent.covers(dot);
             assert_eq!(
                 store.send_scan(&mut Scan::new(shard), lacks, &mut allowance, &mut encoded),

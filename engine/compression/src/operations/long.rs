@@ -44,7 +44,7 @@ impl Compression {
 
     /// Whether long values pile up although long writes wait, because scripts, copies or other nodes bring them.
     #[inline]
-    pub fn is_compression_swamped(&self) -> bool {
+    pub fn is_swamped(&self) -> bool {
         let bytes = self.deferred.plain_bytes(Cause::WrittenLong);
         let shared = self.shared.as_ref().filter(|_| bytes > SWAMPED_BYTES);
         shared.is_some_and(|it| bytes > SWAMPED_BYTES + it.long_backlog_bytes_max())

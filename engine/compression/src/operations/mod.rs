@@ -44,7 +44,7 @@ impl Compression {
         }
     }
 
-    pub fn compression_stats(&self) -> CompressionStats {
+    pub fn stats(&self) -> CompressionStats {
         let numbers = &self.numbers;
         let CompressedSizes { keys, plain_bytes, stored_bytes } =
             numbers.iter().map(|it| it.sizes).sum();
@@ -66,7 +66,7 @@ impl Compression {
 
     /// Whether this turn has compressed and decompressed as much as a turn should.
     #[inline]
-    pub fn is_compression_time_over(&self) -> bool {
+    pub fn is_time_over(&self) -> bool {
         self.turn_units.get() >= TURN_UNITS
     }
 }

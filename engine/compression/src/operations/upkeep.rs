@@ -43,7 +43,7 @@ impl Compression {
         let deferred = &self.deferred;
         deferred.plain_bytes(Cause::Written) >= BACKLOG_BYTES_MAX
             || deferred.plain_bytes(Cause::Replayed) >= REPLAYED_BYTES_MAX
-            || self.is_compression_swamped()
+            || self.is_swamped()
             || (bytes > COMPRESSED_BLOCK_BYTES && self.do_long_writes_wait())
     }
 

@@ -105,14 +105,14 @@ impl caching::Host for Store {
 }
 
 impl Store {
-    #[inline]
-    pub fn take_renewals(&mut self) -> Vec<OwnedKey> {
-        self.caching.take_renewals()
+    #[inline(always)]
+    pub fn caching(&self) -> &Caching {
+        &self.caching
     }
 
     #[inline]
-    pub fn has_events(&self) -> bool {
-        self.caching.has_events()
+    pub fn take_renewals(&mut self) -> Vec<OwnedKey> {
+        self.caching.take_renewals()
     }
 
     pub fn take_event(&mut self) -> Option<Event> {
@@ -198,21 +198,12 @@ impl Store {
         self.caching.end_lease_of(&self.entries, clients, newest)
     }
 
-    pub fn has_lease_of(&self, clients: &RangeInclusive<ClientId>) -> bool {
-        self.caching.has_lease_of(clients)
-    }
-
     pub fn disown_lease(&mut self, client: ClientId, token: Stamp) {
         self.caching.disown_lease(client, token);
     }
 
     pub fn is_known_absent(&self, key: &Key<'_>) -> bool {
         self.caching.is_known_absent(&self.entries, key)
-    }
-
-    #[inline]
-    pub fn has_ended_absences(&self) -> bool {
-        self.caching.has_ended_absences()
     }
 
     pub fn take_ended_absences(&mut self) -> Vec<OwnedKey> {
@@ -240,10 +231,6 @@ impl Store {
 
     pub fn lease_token(&self, key: &Key<'_>) -> Option<Stamp> {
         self.caching.lease_token(&self.entries, key)
-    }
-
-    pub fn lease_count(&self) -> usize {
-        self.caching.lease_count()
     }
 
     #[inline(always)]

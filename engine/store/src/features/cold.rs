@@ -3,7 +3,7 @@
 
 use ringlane_base::ShardSet;
 use ringlane_cold as cold;
-use ringlane_cold::{Cold, ColdHealth, ColdJob, ColdOptions, ColdUsage, Spill, SpillRoom};
+use ringlane_cold::{Cold, ColdJob, ColdOptions, Spill};
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
 use ringlane_entries::{Entries, Found, Key, OutOfMemory, Payload, Removal};
@@ -59,15 +59,15 @@ impl cold::Host for Store {
 }
 
 impl Store {
+    #[inline(always)]
+    pub fn cold(&self) -> &Cold {
+        &self.cold
+    }
+
     /// Counts hits of a scratch store whose values were cold.
     #[inline]
     pub fn add_cold_hits(&mut self, hits: u64) {
         self.entries.stats_mut().cold.hits += hits;
-    }
-
-    #[inline]
-    pub fn has_cold_file(&self) -> bool {
-        self.cold.is_on()
     }
 
     /// Has the open write buffer written without waiting for more values.
@@ -75,22 +75,9 @@ impl Store {
         self.cold.flush();
     }
 
-    pub fn cold_health(&self) -> ColdHealth {
-        self.cold.health()
-    }
-
-    /// For how many read timeouts the disk has been stalled, if it is.
-    pub fn cold_stall_timeouts(&self) -> Option<u64> {
-        self.cold.stall_timeouts()
-    }
-
     #[inline]
     pub fn spill_all(&mut self) {
         cold::spill_all(self);
-    }
-
-    pub fn has_spillable(&self) -> bool {
-        self.cold.has_spillable()
     }
 
     pub fn write_waits_for_disk(&self, bytes: usize) -> bool {
@@ -109,22 +96,8 @@ impl Store {
         self.cold.open_ticket(purpose)
     }
 
-    pub fn is_fetched(&self, ticket: &FetchTicket) -> bool {
-        self.cold.is_fetched(ticket)
-    }
-
-    #[inline]
-    pub fn has_fetched(&self) -> bool {
-        self.cold.has_fetched()
-    }
-
     pub fn next_fetched(&mut self) -> Option<TicketId> {
         self.cold.next_fetched()
-    }
-
-    #[inline]
-    pub fn has_lost_shards(&self) -> bool {
-        self.cold.has_lost_shards()
     }
 
     pub fn take_lost_shards(&mut self) -> ShardSet {
@@ -144,11 +117,6 @@ impl Store {
     }
 
     #[inline]
-    pub fn has_cold_values(&self) -> bool {
-        self.cold.has_cold_values()
-    }
-
-    #[inline]
     pub fn next_cold_job(&mut self) -> Option<ColdJob> {
         cold::next_cold_job(self)
     }
@@ -164,27 +132,6 @@ impl Store {
 
     pub fn note_cold_progress(&mut self) {
         self.cold.note_cold_progress();
-    }
-
-    pub fn cold_usage(&self) -> ColdUsage {
-        self.cold.cold_usage()
-    }
-
-    #[inline]
-    pub fn reserved_bytes(&self) -> usize {
-        self.cold.reserved_bytes()
-    }
-
-    pub fn spill_room(&self) -> SpillRoom {
-        self.cold.spill_room()
-    }
-
-    pub fn can_spill(&self) -> bool {
-        self.cold.can_spill()
-    }
-
-    pub fn is_cold_lagging(&self) -> bool {
-        self.cold.is_cold_lagging()
     }
 
     pub fn spill(&mut self, key: &Key<'_>) -> Spill {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ringlane_compression as compression;
-use ringlane_compression::{Compression, CompressionStats, Dictionaries};
+use ringlane_compression::{Compression, Dictionaries};
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::{Budget, Entries, Entry, Found, OutOfMemory, Payload, Value};
 
@@ -35,25 +35,9 @@ impl compression::Host for Store {
 }
 
 impl Store {
-    /// The memory of the store's share of the dictionaries, and of the values that are being compressed or have been
-    /// decompressed for tickets. It is a part of `Memory::fixed`.
-    pub fn compression_bytes(&self) -> usize {
-        self.compression.bytes()
-    }
-
-    #[inline]
-    pub fn has_had_long_values(&self) -> bool {
-        self.compression.has_had_long_values()
-    }
-
-    #[inline]
-    pub fn is_compression_swamped(&self) -> bool {
-        self.compression.is_compression_swamped()
-    }
-
-    #[inline]
-    pub fn has_room_for_long_writes(&self) -> bool {
-        self.compression.has_room_for_long_writes()
+    #[inline(always)]
+    pub fn compression(&self) -> &Compression {
+        &self.compression
     }
 
     #[inline]
@@ -67,20 +51,6 @@ impl Store {
 
     pub fn compress_everything(&mut self) {
         self.compression.compress_everything();
-    }
-
-    pub fn compression_stats(&self) -> CompressionStats {
-        self.compression.compression_stats()
-    }
-
-    #[inline]
-    pub fn has_had_dictionaries(&self) -> bool {
-        self.compression.has_had_dictionaries()
-    }
-
-    #[inline]
-    pub fn is_compression_time_over(&self) -> bool {
-        self.compression.is_compression_time_over()
     }
 
     #[inline]
@@ -105,10 +75,5 @@ impl Store {
     #[inline]
     pub fn is_compression_lagging(&self) -> bool {
         compression::is_compression_lagging(self)
-    }
-
-    #[inline]
-    pub fn do_writes_outrun_compression(&self, bytes: usize) -> bool {
-        self.compression.do_writes_outrun_compression(bytes)
     }
 }

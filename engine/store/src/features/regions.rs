@@ -5,7 +5,7 @@ use arrayvec::ArrayVec;
 use ringlane_base::{Database, Due, KeyHash, Now, Shard, ShardSet, Slot};
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::effects::regions::Subject;
-use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
+use ringlane_entries::metadata::{Dot, Stamp};
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::table::trailer::Trailer;
 use ringlane_entries::tags::Invalidated;
@@ -16,7 +16,7 @@ use ringlane_entries::{
 use ringlane_regions as regions;
 use ringlane_regions::{
     Allowance, Announcement, Comparison, Content, Merged, RecentCursor, Refusal, RegionStats,
-    Regions, Round, RoundId, RoundReply, Scan, Sent, State, Summaries, Target, VersionVector,
+    Regions, Round, RoundId, RoundReply, Scan, Sent, State, Target, VersionVector,
 };
 
 use crate::replication::whole::EFFECTS_TOGETHER;
@@ -77,11 +77,11 @@ impl regions::Host for Store {
     }
 
     fn has_cold_file(&self) -> bool {
-        self.has_cold_file()
+        self.cold.is_on()
     }
 
     fn is_cold_lagging(&self) -> bool {
-        self.is_cold_lagging()
+        self.cold.is_lagging()
     }
 
     fn is_entry_readable(&self, entry: Entry<'_>) -> bool {
@@ -158,6 +158,11 @@ impl regions::Host for Store {
 }
 
 impl Store {
+    #[inline(always)]
+    pub fn regions(&self) -> &Regions {
+        &self.regions
+    }
+
     /// Begins to load the memory that merging the first few of these states needs.
     pub fn prefetch_states(&self, states: &[State<'_>]) {
         let keys =
@@ -165,23 +170,6 @@ impl Store {
         let keys: ArrayVec<_, EFFECTS_TOGETHER> =
             keys.filter(|it| self.slot_range().contains(&it.slot.index())).collect();
         self.fetch_rest(&mut Asked::default(), &keys, |key| (key.slot, key.hash));
-    }
-
-    /// Covers the writes that the shard has applied.
-    #[inline]
-    pub fn seen(&self, shard: Shard) -> &VersionVector {
-        self.regions.seen(shard)
-    }
-
-    /// Covers the writes whose tombstones may be gone.
-    #[inline]
-    pub fn forgotten(&self, shard: Shard) -> &VersionVector {
-        self.regions.forgotten(shard)
-    }
-
-    #[inline]
-    pub fn summaries(&self, shard: Shard) -> &Summaries {
-        self.regions.summaries(shard)
     }
 
     pub fn is_too_far_ahead(&self, stamp: Stamp) -> bool {
@@ -224,11 +212,6 @@ impl Store {
         regions::begin_reset(self, comparison, horizon, forgotten);
     }
 
-    #[inline]
-    pub fn is_resetting(&self, shard: Shard) -> bool {
-        self.regions.is_resetting(shard)
-    }
-
     pub fn work_on_resets(&mut self, budget: usize) -> usize {
         regions::work_on_resets(self, budget)
     }
@@ -257,26 +240,12 @@ impl Store {
         self.regions.set_region_shards(shards);
     }
 
-    pub fn forgotten_or_summarized(&self, shard: Shard) -> VersionVector {
-        self.regions.forgotten_or_summarized(shard)
-    }
-
     pub fn raise_seen(&mut self, shard: Shard, dot: Dot) {
         regions::raise_seen(self, shard, dot);
     }
 
-    #[inline]
-    pub fn has_changed_shards(&self) -> bool {
-        self.regions.has_changed_shards()
-    }
-
     pub fn take_changed_shards(&mut self) -> ShardSet {
         self.regions.take_changed_shards()
-    }
-
-    #[inline]
-    pub fn incarnation(&self, shard: Shard) -> Option<Incarnation> {
-        self.regions.incarnation(shard)
     }
 
     pub fn end_incarnation(&mut self, shard: Shard) {
@@ -295,20 +264,12 @@ impl Store {
         self.regions.set_summarizes(summarizes);
     }
 
-    pub fn summarizes(&self) -> bool {
-        self.regions.summarizes()
-    }
-
     pub fn set_region_syncing(&mut self, is_syncing: bool) {
         self.regions.set_region_syncing(is_syncing);
     }
 
     pub fn region_stats(&self) -> RegionStats {
         self.regions.region_stats(&self.entries)
-    }
-
-    pub fn has_tombstones(&self, shard: Shard) -> bool {
-        self.regions.has_tombstones(shard)
     }
 
     pub fn forget_up_to(&mut self, shard: Shard, vector: &VersionVector) {
@@ -351,15 +312,6 @@ impl Store {
 
     pub fn on_round_reply(&mut self, round: RoundId, reply: Option<RoundReply>) {
         self.regions.on_round_reply(&mut self.entries, round, reply);
-    }
-
-    #[inline]
-    pub fn knows_invalidations(&self) -> bool {
-        self.regions.knows_invalidations()
-    }
-
-    pub fn applied_invalidations(&self) -> &VersionVector {
-        self.regions.applied_invalidations()
     }
 
     #[inline]

@@ -53,7 +53,7 @@ impl Store {
     pub fn prepare_load(&mut self, units: usize) -> TaskStatus {
         if self.is_compression_lagging() {
             if self.has_compression_work() { TaskStatus::Busy } else { TaskStatus::Waiting }
-        } else if self.has_cold_file() {
+        } else if self.cold.is_on() {
             self.spill_if_crowded(units)
         } else {
             TaskStatus::Done
@@ -112,8 +112,8 @@ impl Store {
         let (mut reader, mut effects) = (reader_ahead(encoded, ahead_ms), ArrayVec::new());
         while !reader.is_empty() && *units > 0 {
             let (before, units_before) = (reader, *units);
-            read_batch(&mut reader, units, self.has_cold_file(), &mut effects)?;
-            if self.has_cold_values()
+            read_batch(&mut reader, units, self.cold.is_on(), &mut effects)?;
+            if self.cold.has_values()
                 && let Some(first) = effects.first()
                 && let Some(source) = first.source()
             {
@@ -138,7 +138,7 @@ impl Store {
             // A tombstone may name a database that the store lacks.
             keys.retain(|key| key.database.0 < self.databases());
             self.note_loaded(&keys);
-            if self.has_cold_file()
+            if self.cold.is_on()
                 && let Some(Effect::Rename { key, .. }) = effects.first()
             {
                 self.count_spillable(&[self.key(key.database, key.bytes)]);

@@ -43,7 +43,11 @@ impl Store {
 
     /// Spills or else evicts one key. Returns false if it can do neither.
     fn spill_or_evict_overflow(&mut self, evicted: &mut Vec<(Database, Vec<u8>)>) -> bool {
-        match if self.has_spillable() { self.free_next_victim(false) } else { VictimFate::Stays } {
+        match if self.cold.has_spillable() {
+            self.free_next_victim(false)
+        } else {
+            VictimFate::Stays
+        } {
             VictimFate::Freed => return true,
             VictimFate::Waits => return false,
             VictimFate::Stays => {}
@@ -58,7 +62,7 @@ impl Store {
     }
 
     fn cold_victim(&mut self) -> Option<Found> {
-        if self.limits().policy == Policy::NoEviction || !self.has_cold_values() {
+        if self.limits().policy == Policy::NoEviction || !self.cold.has_values() {
             return None;
         }
         (0..COLD_TRIES_MAX).find_map(|_| {

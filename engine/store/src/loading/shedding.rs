@@ -144,7 +144,7 @@ impl Store {
         if let Some(ceiling) = self.loading.ceiling {
             self.keep_below(ceiling, keys);
         }
-        if self.has_cold_file() {
+        if self.cold.is_on() {
             self.count_spillable(keys);
         }
     }

@@ -65,8 +65,8 @@ impl Store {
 
     /// Whether the cold file takes values now, or is likely to soon.
     pub(super) fn expects_to_spill(&self) -> bool {
-        self.can_spill()
-            || self.cold_stall_timeouts().is_some_and(|it| it < BACKGROUND_STALL_TIMEOUTS_MAX)
+        self.cold.can_spill()
+            || self.cold.stall_timeouts().is_some_and(|it| it < BACKGROUND_STALL_TIMEOUTS_MAX)
     }
 
     /// The lowest heat up to which there is enough to spill.
@@ -143,7 +143,7 @@ impl Store {
                         used += store.cold.take_spill_units();
                     }
                     Spill::Lagging => must_wait = true,
-                    Spill::NoRoom => must_wait = !store.can_spill(),
+                    Spill::NoRoom => must_wait = !store.cold().can_spill(),
                     Spill::Unfit => {}
                 }
             });

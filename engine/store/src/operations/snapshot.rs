@@ -51,7 +51,7 @@ impl Store {
         now: Now,
         mut visit: impl FnMut(Database, &[u8], Value<'_>, &KeyState) -> Result<(), E>,
     ) -> Result<(), E> {
-        debug_assert!(!self.has_cold_values(), "cold values need `visit_fetched`");
+        debug_assert!(!self.cold.has_values(), "cold values need `visit_fetched`");
         let mut buffer = PlainBuffer::default();
         self.visit_entries(0..self.slot_count(), now, |database, entry| {
             self.show(database, entry, &mut buffer, &mut visit)

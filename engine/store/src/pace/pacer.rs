@@ -125,7 +125,7 @@ impl Pacer {
         self.needs_settling
             || (kept_bytes(store) + buffers).abs_diff(self.settled_bytes) >= self.step_bytes
             || store.used_bytes().abs_diff(self.settled_total) >= self.step_bytes
-            || (store.has_cold_file()
+            || (store.cold().is_on()
                 && store.now().steady.since(self.settled_at) >= FILE_INTERVAL_MS)
             || store.is_compression_lagging() != self.is_compressing
     }
@@ -477,7 +477,7 @@ impl Pacer {
                 SpillState::Works => (SpillState::Works, in_memory + supply.spillable_bytes),
                 // Promotions alone must not cost a key.
                 SpillState::Lags | SpillState::Fails | SpillState::Full
-                    if store.has_cold_file() && !store.cold.is_written() =>
+                    if store.cold().is_on() && !store.cold.is_written() =>
                 {
                     continue;
                 }

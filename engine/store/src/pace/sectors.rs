@@ -49,12 +49,15 @@ enum Method {
 impl Store {
     fn method(&self) -> Option<Method> {
         // Import mode removes no key, but values may move to the cold file.
-        if self.is_passive() || self.is_loading() || (self.import_mode() && !self.has_spillable()) {
+        if self.is_passive()
+            || self.is_loading()
+            || (self.import_mode() && !self.cold.has_spillable())
+        {
             return None;
         }
         let counter = |mask, is_volatile| Method::Counter { mask, is_volatile };
         Some(match self.limits().policy {
-            Policy::NoEviction if !self.has_spillable() => return None,
+            Policy::NoEviction if !self.cold.has_spillable() => return None,
             Policy::Adaptive | Policy::NoEviction => Method::Queues,
             Policy::AllkeysLru => counter(USES, false),
             Policy::AllkeysLfu | Policy::AllkeysFifo => counter(LEVEL, false),
@@ -90,10 +93,10 @@ impl Store {
 
     /// The bytes of the cold values of the store's own keys in these shards, or in all.
     pub(super) fn own_cold_bytes(&self, shards: Option<&ShardSet>) -> usize {
-        if !self.has_cold_values() || self.is_passive() {
+        if !self.cold.has_values() || self.is_passive() {
             return 0;
         }
-        let Some(first) = self.first_shard() else { return self.cold_usage().live_bytes as usize };
+        let Some(first) = self.first_shard() else { return self.cold.usage().live_bytes as usize };
         let own = shards.unwrap_or(&ShardSet::ALL).iter().filter(|it| self.role(*it) == Role::Own);
         own.map(|shard| self.spills.cold_bytes(shard.index() - first.index())).sum()
     }
@@ -272,9 +275,9 @@ impl Store {
     #[inline]
     pub(super) fn do_hands_wait(&self) -> bool {
         let spills = |&(sector, hand): &(usize, usize)| hand != COLD && !self.removes_from(sector);
-        self.is_cold_lagging()
+        self.cold.is_lagging()
             && self.sectors.pending.last().is_some_and(spills)
-            && self.has_spillable()
+            && self.cold.has_spillable()
     }
 
     fn removes_from(&self, sector: usize) -> bool {
@@ -309,7 +312,7 @@ impl Store {
         }
         if !self.sectors.is_due() {
             self.sectors.asked = ShardSet::default();
-            if self.has_cold_file() {
+            if self.cold.is_on() {
                 self.sectors.all.iter_mut().flatten().for_each(|sector| sector.removes = false);
             }
         }
@@ -385,7 +388,7 @@ impl Store {
         match spared {
             Some((next, _)) => self.entries.set_clock(found, next),
             // Drawing it has taken it out of the wheel.
-            None if method == Method::Wheel && !self.has_cold_file() => {
+            None if method == Method::Wheel && !self.cold.is_on() => {
                 self.entries.schedule_found(found);
             }
             None => {}

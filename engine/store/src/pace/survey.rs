@@ -21,7 +21,7 @@ const DECAY: f64 = 1.0 - 1.0 / 256.0;
 impl Store {
     /// The bytes of the cold file that the store's own keys can use while it may take so many bytes of memory.
     pub(crate) fn usable_cold_bytes(&self, memory: usize) -> u64 {
-        if !self.has_cold_file() {
+        if !self.cold.is_on() {
             return 0;
         }
         let file = self.file_account();
@@ -30,14 +30,14 @@ impl Store {
     }
 
     pub(super) fn file_account(&self) -> FileAccount {
-        if !self.has_cold_file() {
+        if !self.cold.is_on() {
             return FileAccount::default();
         }
         let is_paced = self.first_shard().is_some();
-        let (usage, backlog) = (self.cold_usage(), self.spill_backlog_bytes() as u64);
+        let (usage, backlog) = (self.cold.usage(), self.spill_backlog_bytes() as u64);
         let spilling = if self.can_spill_replicas() || !is_paced {
             SpillState::Works
-        } else if self.spill_room() == SpillRoom::Full || backlog >= usage.live_bytes {
+        } else if self.cold.spill_room() == SpillRoom::Full || backlog >= usage.live_bytes {
             SpillState::Full
         } else {
             SpillState::Fails
@@ -68,7 +68,7 @@ impl Store {
     /// Samples some more entries, if it is time.
     pub(crate) fn survey_values(&mut self) {
         let mut survey = self.sectors.survey;
-        if !self.has_cold_file() || self.now().steady.since(survey.at) < INTERVAL_MS {
+        if !self.cold.is_on() || self.now().steady.since(survey.at) < INTERVAL_MS {
             return;
         }
         let (mut rng, mut draws) = (self.entries.rng().fork(), 0);

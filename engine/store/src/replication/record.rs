@@ -91,7 +91,7 @@ impl Store {
             caching::put_into_outbox(self, &self.key(key.database, key.bytes), write);
         } else if let Effect::Slide { key, .. } = *effect {
             self.slide(&self.key(key.database, key.bytes));
-        } else if self.lease_count() > 0
+        } else if self.caching.lease_count() > 0
             && !matches!(effect, Effect::Remove { cause: Removal::Expired, .. })
         {
             effect.keys().for_each(|key| {

@@ -75,7 +75,7 @@ impl Pair {
             }
         }
         disk.settle(&mut source);
-        assert_eq!(source.cold_usage().keys, names.len() as u64);
+        assert_eq!(source.cold().usage().keys, names.len() as u64);
         source.listen(Listener::Replicas, Detail::Changes);
         let sync = source.begin_sync(Shard::FIRST);
         Self { source, target: store(), disk, sync, rng: Rng::with_seed(seed) }
@@ -188,7 +188,7 @@ fn a_full_sync_reads_ahead_across_slots_and_promotes_nothing() {
     // The limit on names, which is tiny in tests, allows 14 at a time.
     assert!((1..20).contains(&waits), "{waits}");
     let stats = pair.source.stats().cold;
-    assert_eq!((pair.source.cold_usage().keys, stats.promotions, stats.hits), (200, 0, 0));
+    assert_eq!((pair.source.cold().usage().keys, stats.promotions, stats.hits), (200, 0, 0));
 }
 
 #[test]

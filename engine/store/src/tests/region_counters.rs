@@ -83,8 +83,9 @@ fn states(sender: &mut Store, known: &VersionVector) -> Vec<u8> {
 
 /// Runs a whole scan, after a reset if that is needed. Returns whether anything was sent.
 fn pull(receiver: &mut Store, sender: &mut Store) -> bool {
-    let (seen, mut heeded) = (sender.seen(shard()).clone(), sender.forgotten(shard()).clone());
-    let mut known = receiver.seen(shard()).clone();
+    let (seen, mut heeded) =
+        (sender.regions().seen(shard()).clone(), sender.regions().forgotten(shard()).clone());
+    let mut known = receiver.regions().seen(shard()).clone();
     let comparison = crate::regions::compare(receiver, sender, shard());
     if let Some(horizon) = heeded.horizon(&known) {
         receiver.begin_reset(comparison, horizon, &heeded);
@@ -92,8 +93,9 @@ fn pull(receiver: &mut Store, sender: &mut Store) -> bool {
         known = VersionVector::default();
     }
     heeded.join(&seen);
-    let (floor, bytes) = (receiver.forgotten(shard()).horizon(&heeded), states(sender, &known));
-    let summaries = receiver.summaries(shard());
+    let (floor, bytes) =
+        (receiver.regions().forgotten(shard()).horizon(&heeded), states(sender, &known));
+    let summaries = receiver.regions().summaries(shard());
     let floor = floor.max(summaries.horizon(
         crate::regions::Subject::Counter,
         key(receiver).into(),
@@ -216,7 +218,7 @@ fn run(seed: u64, resets: bool) {
             27..34 => {
                 replicas[own].effects.append(&store.take_effects());
                 (replicas[own].model, replicas[own].seen) =
-                    (model.clone(), store.seen(shard()).clone());
+                    (model.clone(), store.regions().seen(shard()).clone());
             }
             34..36 => {
                 replicas[own].replace(store);
@@ -227,7 +229,7 @@ fn run(seed: u64, resets: bool) {
                 &replicas[0].seen.meet(&replicas[1].seen).meet(&replicas[2].seen),
             ),
             40 => store.flush(None),
-            _ => store.forget_up_to(shard(), &store.seen(shard()).clone()),
+            _ => store.forget_up_to(shard(), &store.regions().seen(shard()).clone()),
         }
         wait(store, 1);
         assert!(resets || total(store).unwrap_or(0) == model.total());
@@ -294,7 +296,7 @@ fn expiry_in_a_scratch_store_is_a_deletion() {
                 assert_eq!(increment.map(|it| add(scratch, it)), increment);
             });
         }
-        assert_eq!(stores[0].has_tombstones(shard()), increment.is_none());
+        assert_eq!(stores[0].regions().has_tombstones(shard()), increment.is_none());
         assert_eq!(heal(&mut stores), increment.map(|it| 2 * it));
     }
 }
@@ -338,7 +340,7 @@ fn the_record_of_a_former_counter_is_freed_after_its_key() {
     wait(store, 0);
     store.remove(&key(store), Removal::Deleted);
     wait(store, HOUR_MS);
-    store.forget_up_to(shard(), &store.seen(shard()).clone());
+    store.forget_up_to(shard(), &store.regions().seen(shard()).clone());
     wait(store, 0);
     assert!(store.regions.records(shard()).is_none());
 }

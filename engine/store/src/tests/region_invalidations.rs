@@ -146,7 +146,7 @@ fn a_scan_that_waits_for_a_slot_holds_up_seen_but_no_tag() {
     receive(&mut store, &Target::Tag("t".into()), remote(1)).unwrap();
     broadcast(&mut store);
     assert!(!has(&mut store, "b1") && has(&mut store, "b2"));
-    assert!(!store.seen(first_shard()).covers(remote(0)));
+    assert!(!store.regions().seen(first_shard()).covers(remote(0)));
 
     store.unpin(key.slot);
     job.scan_released(&[key.slot], &scan, &mut store);
@@ -154,7 +154,7 @@ fn a_scan_that_waits_for_a_slot_holds_up_seen_but_no_tag() {
     let reply = run(&mut job, &scan, &mut store);
     store.on_round_reply(id, reply);
     broadcast(&mut store);
-    assert!(!has(&mut store, "b2") && store.seen(first_shard()).covers(remote(1)));
+    assert!(!has(&mut store, "b2") && store.regions().seen(first_shard()).covers(remote(1)));
 }
 
 #[test]

@@ -227,7 +227,7 @@ impl<'h> Lanes<'h> {
             };
             // A store that has nothing to spill may still get memory from the others.
             let lacks_memory = |it: LoadPressure| {
-                (it.spill_excess > 0 && store.has_cold_file())
+                (it.spill_excess > 0 && store.cold().is_on())
                     || (it.excess > if has_slack { it.slack } else { 0 }
                         && may_skip_keys
                         && it.shed_heat.is_some())

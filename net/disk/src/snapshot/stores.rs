@@ -125,7 +125,7 @@ impl StoreSave {
             return Err(stalled_error());
         }
         if self.lost_before.is_none() {
-            if !store.has_cold_values() {
+            if !store.cold().has_values() {
                 return self.encoder.encode(store, emit).map(|()| TaskStatus::Done);
             }
             self.encoder.encode_regions(store, emit)?;

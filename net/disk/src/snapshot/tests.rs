@@ -112,7 +112,7 @@ fn load(source: impl Read) -> (Store, Options) {
             Item::Aux { .. } | Item::Unsupported { .. } => {}
         }
     }
-    assert!(!store.has_unread_effects(Listener::Replicas) && !store.has_events());
+    assert!(!store.has_unread_effects(Listener::Replicas) && !store.caching().has_events());
     (store, Options { flavour: reader.flavour(), ..options })
 }
 

@@ -22,7 +22,7 @@ fn file(shared: &Shared, lane: LaneId) -> Option<&ColdFile> {
 
 #[inline]
 pub fn has_completions(store: &Store, shared: &Shared, lane: LaneId) -> bool {
-    store.has_cold_file() && file(shared, lane).is_some_and(ColdFile::has_completions)
+    store.cold().is_on() && file(shared, lane).is_some_and(ColdFile::has_completions)
 }
 
 /// Returns true if the store has upkeep to do as a result.
@@ -40,7 +40,7 @@ pub fn take_completions(store: &mut Store, shared: &Shared, lane: LaneId) -> boo
 
 #[inline]
 pub fn has_jobs(store: &Store, shared: &Shared, lane: LaneId) -> bool {
-    store.has_cold_file() && store.cold_due_ms() == Some(0) && file(shared, lane).is_some()
+    store.cold().is_on() && store.cold_due_ms() == Some(0) && file(shared, lane).is_some()
 }
 
 #[inline(never)]
@@ -61,7 +61,7 @@ pub fn submit_jobs(state: &mut LaneState) {
 /// Tells the other lanes whether this one's file lags, and learns the same of theirs.
 fn share_lag(state: &mut LaneState) {
     let LaneState { storage: LaneStorage { cold_writers, .. }, shared, store, lane, .. } = state;
-    let is_lagging = store.is_cold_lagging();
+    let is_lagging = store.cold().is_lagging();
     if std::mem::replace(&mut cold_writers.is_lane_lagging, is_lagging) != is_lagging {
         if is_lagging {
             shared.lagging_cold_files.fetch_add(1, Ordering::Relaxed);
@@ -75,9 +75,9 @@ fn share_lag(state: &mut LaneState) {
 #[inline]
 pub fn can_resume(tasks: &LaneTasks, storage: &LaneStorage, store: &Store) -> bool {
     store.encodes_values()
-        && (store.has_fetched()
+        && (store.cold().has_fetched()
             || store.has_decompression_work()
-            || store.has_room_for_long_writes()
+            || store.compression().has_room_for_long_writes()
             || storage.fetches.is_due(|| !lacks_interpreter(tasks))
             || storage.cold_writers.is_due(store))
 }

@@ -69,7 +69,7 @@ impl Hold {
 
     /// The ticket, while some of its values have not arrived.
     pub fn awaited(&self, store: &Store) -> Option<TicketId> {
-        self.ticket.as_ref().filter(|ticket| !store.is_fetched(ticket)).map(FetchTicket::id)
+        self.ticket.as_ref().filter(|ticket| !store.cold().is_fetched(ticket)).map(FetchTicket::id)
     }
 
     /// Empties the hold. The store may promote its values now.

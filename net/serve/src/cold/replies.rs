@@ -36,8 +36,11 @@ pub fn parts_exceed(
     bytes_max: usize,
     store: &Store,
 ) -> bool {
-    let part_bytes_max =
-        if store.has_had_long_values() { COMPRESSED_REPLY_BYTES_MAX } else { COLD_REPLY_BYTES_MAX };
+    let part_bytes_max = if store.compression().has_had_long_values() {
+        COMPRESSED_REPLY_BYTES_MAX
+    } else {
+        COLD_REPLY_BYTES_MAX
+    };
     let lengths = parts.iter().flatten().map(|part| replies.len_of(*part));
     replies.len() > bytes_max
         && lengths.filter(|it| *it <= part_bytes_max).sum::<usize>() > bytes_max

@@ -28,11 +28,12 @@ impl Write {
 
     /// Whether only few such writes may be on their way to other lanes, where they can no longer wait.
     pub fn is_paced(self, store: &Store) -> bool {
-        self.is_import || (self.bytes > COMPRESSED_BLOCK_BYTES && store.has_had_long_values())
+        self.is_import
+            || (self.bytes > COMPRESSED_BLOCK_BYTES && store.compression().has_had_long_values())
     }
 
     pub fn lags(self, store: &Store) -> bool {
-        if store.do_writes_outrun_compression(self.bytes) {
+        if store.compression().do_writes_outrun_compression(self.bytes) {
             true
         } else if self.is_import {
             store.import_waits_for_disk(self.bytes)

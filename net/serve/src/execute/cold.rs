@@ -140,7 +140,7 @@ pub(super) fn queue_request(
     let lacks_time = from == state.lane
         && (!state.exchange.mailer.is_ordered() || request.at_replica.is_some())
         && request.spec.merge == Merge::Ordered
-        && state.store.is_compression_time_over();
+        && state.store.compression().is_time_over();
     let waits =
         lacks_time || must_queue(state, id, &request.reading(args, state.config.handler_limits));
     if waits {
@@ -215,7 +215,7 @@ fn passes_deferred(tasks: &LaneTasks, parcel: &Parcel) -> bool {
 
 fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
     // This replica has lost a cold value, so the read is handed back for rerouting. The primary still has the value.
-    if parcel.requests[0].at_replica.is_some() && state.store.has_lost_shards() {
+    if parcel.requests[0].at_replica.is_some() && state.store.cold().has_lost_shards() {
         return state.turn_away(from, Work::Request(parcel));
     }
     (parcel.is_fetched, parcel.has_waited) = (true, true);

@@ -343,13 +343,13 @@ impl ColdChecks {
     ) -> bool {
         // Once the time for decompression is used up, commands go to `dispatch`, which checks the time budget after
         // each one.
-        let lacks_time = store.is_compression_time_over();
+        let lacks_time = store.compression().is_time_over();
         if lacks_time || self == Self::Time {
             return lacks_time;
         }
         let args = Args::new(words, &[]);
         if Write::of(&connection.session, spec, args)
-            .is_some_and(|write| write.lags(store) || (write.is_import && store.has_cold_file()))
+            .is_some_and(|write| write.lags(store) || (write.is_import && store.cold().is_on()))
         {
             return true;
         }

@@ -546,7 +546,7 @@ impl LaneState {
                 cold_bytes_max: cold_bytes_max(
                     self.config.live.maxmemory,
                     self.shared.lanes(),
-                    self.store.has_cold_file(),
+                    self.store.cold().is_on(),
                 ),
                 elements_at_once_max: self
                     .config

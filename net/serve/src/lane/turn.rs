@@ -250,7 +250,7 @@ impl Lane {
         lane.state.exchange.open_lent_lane = Self::open_for_script;
         lane.state.refresh_settings();
         let memory = lane.state.shared.memory.lane(lane.state.lane);
-        memory.publish_store(&lane.state.store.memory(), lane.state.store.reserved_bytes());
+        memory.publish_store(&lane.state.store.memory(), lane.state.store.cold().reserved_bytes());
         Ok(lane)
     }
 

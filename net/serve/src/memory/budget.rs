@@ -133,7 +133,7 @@ impl LaneState {
         let used = memory.total();
         line.publish_clients(clients.total());
         if limit.is_some() {
-            line.publish_store(&memory, self.store.reserved_bytes());
+            line.publish_store(&memory, self.store.cold().reserved_bytes());
             line.publish_buffers(buffers);
             let (taken, account) = (thread_allocated(), self.shared.memory.account());
             self.metrics.stats.looks_awaited +=
@@ -293,7 +293,7 @@ impl LaneState {
     /// the buffers of lane `from`.
     #[inline]
     pub fn claim_room(&mut self, from: LaneId, spec: &CommandSpec, args: Args<'_>) {
-        if spec.flags.contains(Flags::IMPORTS) && self.store.has_cold_file() {
+        if spec.flags.contains(Flags::IMPORTS) && self.store.cold().is_on() {
             self.budget.pacer.note_import();
         }
         if !args.blobs().is_empty() && spec.flags.contains(Flags::DENYOOM) {

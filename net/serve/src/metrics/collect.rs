@@ -39,7 +39,7 @@ pub fn report(state: &LaneState, histograms: bool) -> LaneReport {
         },
         databases: databases_of(state),
         memory: state.store.memory(),
-        cold_health: state.store.has_cold_file().then(|| state.store.cold_health()),
+        cold_health: state.store.cold().is_on().then(|| state.store.cold().health()),
         breakdown,
         has_scratch_store: state.tasks.coordinators.has_scratch_store(),
         refused_writes: state.store.stats().refused,
@@ -58,15 +58,15 @@ pub fn report(state: &LaneState, histograms: bool) -> LaneReport {
 fn breakdown_of_store(state: &LaneState) -> Breakdown {
     let (store, memory, mut bytes) = (&state.store, state.store.memory(), Breakdown::default());
     let origins = 0..state.shared.origins.len();
-    let (regions, cold_bytes) = (store.region_stats(), store.cold_usage().buffer_bytes as usize);
+    let (regions, cold_bytes) = (store.region_stats(), store.cold().usage().buffer_bytes as usize);
     let undelivered: usize =
         origins.map(|it| state.storage.caching.deliveries().bytes_for(it)).sum();
     bytes[Consumer::Outboxes] = undelivered + state.storage.caching.refused_writes().bytes();
     bytes[Consumer::Regions] = regions.tombstone_bytes + regions.recent_bytes;
     bytes[Consumer::Keys] = (memory.slab_live + memory.blobs)
         .saturating_sub(memory.tables + bytes[Consumer::Outboxes] + bytes[Consumer::Regions]);
-    bytes[Consumer::ColdBuffers] = cold_bytes.saturating_sub(store.reserved_bytes());
-    bytes[Consumer::Compression] = store.compression_bytes();
+    bytes[Consumer::ColdBuffers] = cold_bytes.saturating_sub(store.cold().reserved_bytes());
+    bytes[Consumer::Compression] = store.compression().bytes();
     bytes[Consumer::Tables] = (memory.tables + memory.ghosts + memory.wheel + memory.fixed)
         .saturating_sub(cold_bytes + bytes[Consumer::Compression]);
     bytes[Consumer::FreeCells] = memory.slab_resident.saturating_sub(memory.slab_live);

@@ -89,7 +89,7 @@ fn follow_role(state: &mut LaneState) {
     let is_serving = state.cluster.role_check.admits_all()
         && (state.cluster.stream.is_open() || !state.cluster.stream.is_on())
         && !state.storage.disk.is_loading()
-        && (state.store.knows_invalidations() || state.store.region().is_none())
+        && (state.store.regions().knows_invalidations() || state.store.region().is_none())
         && state.shared.running() == Running::Serving;
     let (is_paused, now) = (must_pause(state), state.store.now());
     state.cluster.regions.set_owners(is_serving.then_some(&state.cluster.owners), now);

@@ -20,7 +20,7 @@ pub const LEASES_SLICE_US: u64 = 50;
 
 #[inline]
 pub fn is_due(watchers: &LaneWatchers, store: &Store) -> bool {
-    !watchers.blocked.lease_tasks.is_empty() || store.has_ended_absences()
+    !watchers.blocked.lease_tasks.is_empty() || store.caching().has_ended_absences()
 }
 
 #[inline(never)]

@@ -63,8 +63,8 @@ impl Switch {
     /// Fetches only the cold values that the command's row says it reads, runs the command, and spills all strings
     /// again.
     pub fn run(&mut self, lane: &mut Lane, args: &[&[u8]]) -> Vec<u8> {
-        self.commands_on_compressed += usize::from(lane.store.compression_stats().keys > 0);
-        let Some(spec) = table::resolve(args).ok().filter(|_| lane.store.has_cold_file()) else {
+        self.commands_on_compressed += usize::from(lane.store.compression().stats().keys > 0);
+        let Some(spec) = table::resolve(args).ok().filter(|_| lane.store.cold().is_on()) else {
             return lane.run(args);
         };
         // A server fetches the keys of SORT's BY and GET patterns on demand. This lane cannot, so it promotes all keys.

@@ -14,7 +14,7 @@ impl Store {
     }
 
     pub(crate) fn can_spill_replicas(&self) -> bool {
-        self.can_spill() && !self.spills.is_suspended
+        self.cold.can_spill() && !self.spills.is_suspended
     }
 
     #[cold]
@@ -34,7 +34,7 @@ impl Store {
     /// primary's knowledge. The value then counts as lost, because a full sync ignores effects that do not fit.
     #[inline]
     pub(crate) fn check_source(&mut self, key: &Key<'_>) -> Result<(), Misfit> {
-        if self.has_cold_values()
+        if self.cold.has_values()
             && let Some(found) = self.find(key)
             && self.entry(found).header().is_cold()
             && !cold::promote_found(self, found)
@@ -60,7 +60,7 @@ impl Store {
     pub(crate) fn is_spill_backlog_due(&self) -> bool {
         self.spills.may_have_backlog
             && !self.spills.is_suspended
-            && self.spill_room() == SpillRoom::Ready
+            && self.cold.spill_room() == SpillRoom::Ready
     }
 
     /// Spills marked values of replicas, and returns the units used.
@@ -79,7 +79,7 @@ impl Store {
         let mut used = 0;
         self.cold.take_spill_units();
         while !self.spills.queue.is_empty() && self.can_spill_replicas() {
-            if self.is_cold_lagging() {
+            if self.cold.is_lagging() {
                 self.cold.refuse_spill();
                 return TaskStatus::Waiting;
             } else if used >= budget {

@@ -83,7 +83,7 @@ fn a_load_with_a_slow_disk_spills_only_the_marked_values_if_the_others_fit() {
         assert!(store.spill_backlog_bytes() <= VALUE.len());
     }
     disk.settle(&mut store);
-    assert_eq!(store.cold_usage().keys, 4000);
+    assert_eq!(store.cold().usage().keys, 4000);
 }
 
 #[test]
@@ -100,9 +100,9 @@ fn a_replica_spills_more_than_its_queue_holds_once_its_disk_answers() {
     }
     assert!(store.spill_backlog_bytes() > 2 * store.spills.queue.len() * VALUE.len());
     TestDisk::new(1).settle(&mut store);
-    assert_eq!((store.spill_backlog_bytes(), store.cold_usage().keys), (0, 1000));
+    assert_eq!((store.spill_backlog_bytes(), store.cold().usage().keys), (0, 1000));
 
     let key = Name { database: DATABASE, bytes: b"0" };
     assert_eq!(store.apply(&Effect::Patch { key, offset: 0, bytes: b"+" }), Err(Misfit::Differs));
-    assert!(store.has_lost_shards());
+    assert!(store.cold().has_lost_shards());
 }

@@ -20,7 +20,7 @@ fn every_policy_spills_instead_of_evicting_and_cold_keys_expire() {
         lane.turn(70_000);
         lane.settle();
         assert_eq!(
-            (lane.store.stats().expired, lane.store.cold_usage().live_bytes),
+            (lane.store.stats().expired, lane.store.cold().usage().live_bytes),
             (400, 0),
             "{policy:?}"
         );
@@ -84,7 +84,7 @@ fn a_search_among_small_keys_is_bounded_and_not_repeated() {
     lane.fill(0..9000, 10);
     lane.store.set_limits(Limits { policy: Policy::AllkeysLru, ..Limits::default() });
     let mut calls = 0;
-    while lane.store.has_spillable() {
+    while lane.store.cold().has_spillable() {
         lane.store.free_next_victim(false);
         assert!(lane.store.cold.take_spill_units() < 1100);
         calls += 1;
@@ -157,9 +157,9 @@ fn a_lagging_disk_costs_keys_or_delays_writes() {
             lane.store.set(&lane.key(*it).as_key(), NewValue::Text(&text), Expiry::Never).is_ok()
         };
         let written = (0..500).take_while(set).count();
-        assert!(lane.store.is_cold_lagging() && !lane.store.refuses_writes());
+        assert!(lane.store.cold().is_lagging() && !lane.store.refuses_writes());
         assert!(
-            lane.store.cold_usage().live_bytes
+            lane.store.cold().usage().live_bytes
                 <= lane.store.cold.options().write_bytes_max() as u64
         );
         assert!(lane.store.memory().total() <= lane.store.limits().bytes_max.unwrap() / 32 * 33);
@@ -221,6 +221,6 @@ fn the_replay_of_a_log_is_not_refused_when_the_last_value_has_been_spilled() {
     lane.store.allow_overflow(true);
     let (key, text) = (lane.key(20_000), value(0, VALUE_BYTES));
     lane.store.set(&key.as_key(), NewValue::Text(&text), Expiry::Never).unwrap();
-    assert!(lane.store.has_spillable());
+    assert!(lane.store.cold().has_spillable());
     assert!(!lane.store.refuses_writes());
 }

@@ -36,11 +36,11 @@ fn a_bad_read_is_a_counted_miss_and_health_recovers() {
     let ColdStats { checksum_failures, read_errors, lost, .. } = lane.stats();
     assert_eq!((checksum_failures, read_errors, lost, lane.store.stats().evicted), (1, 1, 2, 2));
     assert_eq!(
-        (lane.store.cold_health(), lane.store.cold_due_ms()),
+        (lane.store.cold().health(), lane.store.cold_due_ms()),
         (ColdHealth::Failing, Some(FAULT_SHOWN_MS))
     );
     lane.turn(FAULT_SHOWN_MS);
-    assert_eq!(lane.store.cold_health(), ColdHealth::Healthy);
+    assert_eq!(lane.store.cold().health(), ColdHealth::Healthy);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_failed_write_returns_its_values_to_memory_and_pauses_spills() {
     lane.disk.faults.write_errors = 1.0;
     lane.fill_cold(0..5);
     assert_eq!((lane.cold(0..5), lane.read(FetchFor::Client, 0..5)), (0, 5));
-    assert_eq!(lane.store.spill_room(), SpillRoom::Failing);
+    assert_eq!(lane.store.cold().spill_room(), SpillRoom::Failing);
     lane.fill(5..400, VALUE_BYTES);
     assert!(lane.stats().evicted_unspilled > 100 && lane.stats().write_errors == 1);
     lane.disk.faults.write_errors = 0.0;
@@ -110,7 +110,7 @@ fn a_full_file_system_leaves_a_smaller_file_that_grows_again() {
     lane.disk.faults.bytes_max = Some(MIB as u64 + 70_000);
     lane.fill(0..800, VALUE_BYTES);
     assert_eq!(
-        (lane.store.cold_health(), lane.store.cold_usage().capacity_bytes),
+        (lane.store.cold().health(), lane.store.cold().usage().capacity_bytes),
         (ColdHealth::OutOfSpace, MIB as u64)
     );
     assert!(lane.stats().spills > 550 && lane.stats().write_errors <= 4, "{:?}", lane.stats());
@@ -118,7 +118,7 @@ fn a_full_file_system_leaves_a_smaller_file_that_grows_again() {
     lane.disk.faults.bytes_max = None;
     lane.turn(GROWTH_PAUSE_MS);
     lane.fill(800..1200, VALUE_BYTES);
-    assert_eq!(lane.store.cold_usage().capacity_bytes, 2 * MIB as u64);
+    assert_eq!(lane.store.cold().usage().capacity_bytes, 2 * MIB as u64);
 }
 
 #[test]
@@ -133,11 +133,12 @@ fn a_stall_ends_the_fetches_of_clients_first_and_those_of_copies_later() {
         assert_eq!(lane.existing(0..300), 300);
         lane.pass(100);
         assert!(
-            lane.store.is_fetched(&client) && lane.store.fetch(&client, &lane.key(200).as_key())
+            lane.store.cold().is_fetched(&client)
+                && lane.store.fetch(&client, &lane.key(200).as_key())
         );
-        assert_eq!((lane.store.cold_health(), lane.stats().timeouts), (ColdHealth::Stalled, 191));
+        assert_eq!((lane.store.cold().health(), lane.stats().timeouts), (ColdHealth::Stalled, 191));
         lane.pass(timeouts * TIMEOUT_MS);
-        assert_eq!(lane.store.is_fetched(&copy), timeouts == BACKGROUND_STALL_TIMEOUTS_MAX);
+        assert_eq!(lane.store.cold().is_fetched(&copy), timeouts == BACKGROUND_STALL_TIMEOUTS_MAX);
         lane.disk.faults.is_stalled = false;
         lane.settle();
         assert_eq!(lane.read(FetchFor::Client, 0..300), if timeouts == 2 { 109 } else { 99 });
@@ -155,13 +156,13 @@ fn reads_that_hang_for_ever_cost_only_their_keys_until_too_many_do() {
         let ticket = lane.ticket(FetchFor::Client, number..number + 1);
         hanging.extend(lane.store.next_cold_job());
         (0..6).for_each(|_| lane.turn(TIMEOUT_MS / 4));
-        assert!(lane.store.is_fetched(&ticket));
+        assert!(lane.store.cold().is_fetched(&ticket));
         lane.store.release_ticket(ticket);
         if number < 50 {
             assert_eq!(lane.read(FetchFor::Background, 199..200), 1);
         }
     }
-    assert!(hanging.len() < COLD_JOBS_MAX && lane.store.cold_health() == ColdHealth::Stalled);
+    assert!(hanging.len() < COLD_JOBS_MAX && lane.store.cold().health() == ColdHealth::Stalled);
 }
 
 #[test]
@@ -178,7 +179,7 @@ fn neither_a_long_queue_nor_a_paused_process_is_a_timeout() {
     }
     lane.store.release_ticket(ticket);
     assert_eq!(
-        (lane.stats().reads, lane.existing(0..20), lane.store.cold_health()),
+        (lane.stats().reads, lane.existing(0..20), lane.store.cold().health()),
         (20, 20, ColdHealth::Healthy)
     );
 }

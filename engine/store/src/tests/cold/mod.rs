@@ -123,7 +123,7 @@ impl Lane {
     /// Writes like a client that is no faster than the disk.
     fn set(&mut self, number: usize, len: usize, expiry: Expiry) -> Result<(), OutOfMemory> {
         self.turn(1);
-        self.run_until(|store| !store.is_cold_lagging());
+        self.run_until(|store| !store.cold().is_lagging());
         self.store.set(&self.key(number).as_key(), NewValue::Text(&value(number, len)), expiry)
     }
 
@@ -199,7 +199,7 @@ impl Lane {
         }
         assert_eq!(counts.iter().sum::<u32>(), keys);
         assert_eq!(
-            (store.cold_usage().keys, store.cold_usage().live_bytes),
+            (store.cold().usage().keys, store.cold().usage().live_bytes),
             (keys.into(), live_bytes)
         );
         assert_eq!(store.eviction().queues().cold().entries, queued);

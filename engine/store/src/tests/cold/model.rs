@@ -186,7 +186,7 @@ impl World {
     fn finish(&mut self) {
         self.lane.disk.faults = DiskFaults::default();
         for (_, ticket) in std::mem::take(&mut self.waiting) {
-            self.lane.run_until(|store| store.is_fetched(&ticket));
+            self.lane.run_until(|store| store.cold().is_fetched(&ticket));
             self.lane.store.release_ticket(ticket);
         }
         for number in 0..2 * KEYS {
@@ -202,12 +202,12 @@ impl World {
         let lane = &mut self.lane;
         assert!(self.has_faults || (lane.stats().lost, lane.stats().checksum_failures) == (0, 0));
         lane.pass(15_000);
-        assert_eq!((lane.store.cold_usage().jobs, lane.store.is_cold_lagging()), (0, false));
+        assert_eq!((lane.store.cold().usage().jobs, lane.store.cold().is_lagging()), (0, false));
         lane.check_accounts();
         lane.store.flush(None);
         lane.settle();
         lane.check_accounts();
-        assert!(lane.store.cold_usage().used_bytes <= lane.store.cold.extent_bytes() as u64);
+        assert!(lane.store.cold().usage().used_bytes <= lane.store.cold.extent_bytes() as u64);
         assert_eq!(lane.store.cold.fetch_bytes(), 0);
     }
 }

@@ -12,7 +12,7 @@ fn tickets_share_one_read_of_few_blocks_and_only_clients_promote() {
     let mut lane = Lane::new(MIB);
     lane.fill_cold(0..4);
     let [first, second] = [FetchFor::Client, FetchFor::Background].map(|it| lane.ticket(it, 2..3));
-    assert!(!lane.store.is_fetched(&first) && !lane.store.has_fetched());
+    assert!(!lane.store.cold().is_fetched(&first) && !lane.store.cold().has_fetched());
     lane.turn(1);
     assert_eq!(
         [(); 3].map(|()| lane.store.next_fetched()),
@@ -36,7 +36,7 @@ fn a_background_reader_that_outlasts_a_client_neither_promotes_nor_spills() {
     let tickets = [FetchFor::Client, FetchFor::Background].map(|it| lane.ticket(it, 0..1));
     lane.settle();
     for ticket in tickets {
-        assert!(lane.store.is_fetched(&ticket));
+        assert!(lane.store.cold().is_fetched(&ticket));
         lane.store.release_ticket(ticket);
     }
     assert_eq!((lane.cold(0..1), lane.cold(1..10)), (1, 0));
@@ -55,7 +55,7 @@ fn operations_on_the_key_alone_need_no_read() {
     assert!(lane.store.remove(&key, Removal::Deleted));
     lane.store.set(&lane.key(1).as_key(), NewValue::Integer(1), Expiry::Never).unwrap();
     assert_eq!(lane.store.next_fetched(), Some(ticket.id()));
-    assert!(lane.store.next_cold_job().is_none() && !lane.store.has_cold_values());
+    assert!(lane.store.next_cold_job().is_none() && !lane.store.cold().has_values());
     lane.store.release_ticket(ticket);
 }
 
@@ -84,7 +84,7 @@ fn reads_in_flight_are_bounded_by_memory_and_by_number() {
 
         lane.turn(1);
         assert!(expected.contains(&(lane.stats().reads as usize)), "{:?}", lane.stats());
-        lane.run_until(|store| store.is_fetched(&ticket));
+        lane.run_until(|store| store.cold().is_fetched(&ticket));
         assert!((0..150).all(|it| lane.get(it) == Some(value(it, VALUE_BYTES))));
         lane.store.release_ticket(ticket);
         assert!(lane.store.has_fetch_room());

@@ -77,9 +77,9 @@ fn noeviction_refuses_writes_when_the_file_is_full_until_keys_are_deleted() {
     let mut lane = Lane::new(MIB).limited(MIB, Policy::NoEviction);
     let written =
         (0..1000).take_while(|it| lane.set(*it, VALUE_BYTES, Expiry::Never).is_ok()).count();
-    assert_eq!(lane.store.spill_room(), SpillRoom::Full);
+    assert_eq!(lane.store.cold().spill_room(), SpillRoom::Full);
     assert!(
-        lane.store.cold_usage().live_bytes > MIB as u64 * 9 / 10
+        lane.store.cold().usage().live_bytes > MIB as u64 * 9 / 10
             && !lane.store.write_waits_for_disk(VALUE_BYTES)
     );
     assert_eq!(lane.read(FetchFor::Client, 0..written), written);
@@ -165,7 +165,10 @@ fn the_number_of_write_buffers_is_bounded() {
         lane.store.spill(&lane.key(number).as_key());
         lane.store.flush_cold();
     }
-    assert_eq!((lane.cold(0..40), lane.store.spill_room()), (BUFFERS_MAX, SpillRoom::Lagging));
+    assert_eq!(
+        (lane.cold(0..40), lane.store.cold().spill_room()),
+        (BUFFERS_MAX, SpillRoom::Lagging)
+    );
 }
 
 #[test]

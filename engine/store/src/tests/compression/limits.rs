@@ -90,7 +90,7 @@ fn what_a_turn_has_no_time_for_is_compressed_in_slices() {
         }
         assert!(store.compression.turn_units() <= TURN_UNITS);
         assert!(store.compression.queue_bytes() <= QUEUE_BYTES_MAX);
-        assert_eq!(store.do_writes_outrun_compression(0), keys == 20);
+        assert_eq!(store.compression().do_writes_outrun_compression(0), keys == 20);
         assert_eq!(store.compression.walk().is_finished(), keys == 20);
         while store.has_compression_work() {
             store.begin_turn(store.now());
@@ -149,6 +149,6 @@ fn writes_wait_for_a_long_backlog_of_copied_values() {
     store.begin_loading(false);
     for (numbers, waits) in [(0..60, false), (60..70, true)] {
         numbers.for_each(|number| set(&mut store, &format!("a:{number}"), &text));
-        assert_eq!(store.do_writes_outrun_compression(0), waits);
+        assert_eq!(store.compression().do_writes_outrun_compression(0), waits);
     }
 }

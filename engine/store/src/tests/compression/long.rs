@@ -37,22 +37,22 @@ fn long_values_are_compressed_and_read_in_slices() {
             assert!(units_of(&mut store, |it| it.work_on_compression(SLICE)) < TURN_UNITS * 5 / 4);
             assert!(units_of(&mut store, |it| _ = it.end_compression_turn()) < TURN_UNITS * 5 / 4);
         }
-        let (key, before) = (key(&store, "a:x"), store.compression_bytes());
+        let (key, before) = (key(&store, "a:x"), store.compression().bytes());
         let tickets = [FetchFor::Client, FetchFor::Background].map(|it| store.open_ticket(it));
         assert!(tickets.iter().all(|it| !store.fetch(it, &key)));
         while store.has_decompression_work() {
-            assert!(!store.is_readable(&key) && !store.has_fetched());
+            assert!(!store.is_readable(&key) && !store.cold().has_fetched());
             assert!(
                 units_of(&mut store, Store::decompress_fetched) <= 2 * decompression_units(BLOCK)
             );
         }
-        assert_eq!(store.compression_bytes(), before + bytes);
+        assert_eq!(store.compression().bytes(), before + bytes);
         for ticket in tickets {
             assert_eq!(store.next_fetched(), Some(ticket.id()));
             assert_eq!(units_of(&mut store, |it| assert!(get(it, "a:x").unwrap() == text)), 0);
             store.release_ticket(ticket);
         }
-        assert_eq!(store.compression_bytes(), before);
+        assert_eq!(store.compression().bytes(), before);
     }
 }
 
@@ -71,10 +71,10 @@ fn a_value_that_is_too_long_or_begins_with_noise_stays_plain() {
 fn a_value_outside_the_slab_wastes_little() {
     let mut store = trained_lane();
     for bytes in (60_000..MIB).step_by(99_999) {
-        let before = store.compression_stats().stored_bytes;
+        let before = store.compression().stats().stored_bytes;
         set(&mut store, "a:x", &value(1, 0, bytes));
         settle(&mut store);
-        let stored = (store.compression_stats().stored_bytes - before) as usize;
+        let stored = (store.compression().stats().stored_bytes - before) as usize;
         let key = key(&store, "a:x");
         let weight = store.weight(store.find(&key).unwrap());
         assert!((stored..stored + stored / 50 + 100).contains(&weight), "{weight} for {stored}");
@@ -87,15 +87,16 @@ fn long_writes_wait_for_the_backlog_of_any_lane() {
     let shared = Arc::new(Dictionaries::new(2));
     let (mut busy, idle) = (lane_of(&shared), lane_of(&shared));
     fill(&mut busy, 1, 0..2000);
-    let waiting =
-        |store: &Store| [BLOCK, BLOCK + 1].map(|it| store.do_writes_outrun_compression(it));
+    let waiting = |store: &Store| {
+        [BLOCK, BLOCK + 1].map(|it| store.compression().do_writes_outrun_compression(it))
+    };
     for name in ["a:x", "a:y"] {
         assert_eq!(waiting(&idle), [false, false]);
         set(&mut busy, name, &value(1, 0, LONG_BACKLOG_BYTES_MAX));
     }
     assert_eq!([waiting(&idle), waiting(&busy)], [[false, true]; 2]);
     (0..9).for_each(|_| set(&mut busy, "a:z", &value(1, 0, MIB)));
-    assert!(busy.is_compression_swamped() && !busy.has_room_for_long_writes());
+    assert!(busy.compression().is_swamped() && !busy.compression().has_room_for_long_writes());
     assert_eq!([waiting(&idle), waiting(&busy)], [[false, true], [true, true]]);
     settle(&mut busy);
     assert!(busy.take_room_for_long_writes());
@@ -111,7 +112,7 @@ fn existing_long_values_are_compressed_under_a_flood_of_new_ones() {
         if is_compressed(&store, "old") {
             return;
         }
-        while !store.do_writes_outrun_compression(text.len()) {
+        while !store.compression().do_writes_outrun_compression(text.len()) {
             set(&mut store, "a:x", &text);
         }
         store.work_on_compression(SLICE);
@@ -198,7 +199,7 @@ fn a_cold_long_value_is_read_and_then_decompressed_for_one_ticket() {
             store.remove(&key, Removal::Deleted);
         }
         disk.settle(&mut store);
-        while !store.is_fetched(&ticket) {
+        while !store.cold().is_fetched(&ticket) {
             assert!(store.has_decompression_work());
             store.decompress_fetched();
         }

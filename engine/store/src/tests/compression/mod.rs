@@ -67,7 +67,7 @@ fn fetch(store: &mut Store, name: &str) -> FetchTicket {
     if store.has_values_to_fetch() {
         store.fetch(&ticket, &key(store, name));
     }
-    while !store.is_fetched(&ticket) {
+    while !store.cold().is_fetched(&ticket) {
         assert!(store.has_decompression_work());
         store.decompress_fetched();
     }
@@ -151,6 +151,6 @@ fn trained_lane() -> Store {
 
 /// The compressed keys, the dictionaries and the trainings.
 fn counts(store: &Store) -> (u64, u64, u64) {
-    let stats = store.compression_stats();
+    let stats = store.compression().stats();
     (stats.keys, stats.dictionaries, stats.trainings)
 }

@@ -122,7 +122,8 @@ impl World {
             _ => primary.decompress_fetched(),
         }
         assert!(
-            primary.has_decompression_work() || tickets.iter().all(|it| primary.is_fetched(it))
+            primary.has_decompression_work()
+                || tickets.iter().all(|it| primary.cold().is_fetched(it))
         );
     }
 
@@ -194,7 +195,8 @@ impl World {
             (0..classes).map(|it| store.class_compression(it)).collect::<Vec<_>>(),
             sizes[..classes]
         );
-        let (all, stats) = (sizes.into_iter().sum::<CompressedSizes>(), store.compression_stats());
+        let (all, stats) =
+            (sizes.into_iter().sum::<CompressedSizes>(), store.compression().stats());
         assert_eq!(
             (all.keys, all.plain_bytes, all.stored_bytes),
             (stats.keys, stats.plain_bytes, stats.stored_bytes)
@@ -243,12 +245,12 @@ fn compressed_stores_agree_with_a_map() {
         {
             store.set_classes(&Classes::default());
             settle(store);
-            assert_eq!(store.compression_stats().dictionaries, u64::from(left));
+            assert_eq!(store.compression().stats().dictionaries, u64::from(left));
             assert_eq!(
                 (store.compression.reads().wanted_bytes(), store.compression.reads().bytes()),
                 (0, 0)
             );
-            assert!(!store.do_writes_outrun_compression(usize::MAX));
+            assert!(!store.compression().do_writes_outrun_compression(usize::MAX));
         }
     }
     assert!(compressed > 0);

@@ -23,9 +23,11 @@ fn cold_region() -> (Store, TestDisk) {
 
 /// Sends what the receiver lacks, and returns how often the sender has waited for its disk.
 fn transfer(receiver: &mut Store, sender: &mut Store, disk: &mut TestDisk, by_scan: bool) -> usize {
-    let incarnation = sender.incarnation(shard()).unwrap();
-    let mut cursor =
-        RecentCursor::after(Dot { stamp: receiver.seen(shard()).get(incarnation), incarnation });
+    let incarnation = sender.regions().incarnation(shard()).unwrap();
+    let mut cursor = RecentCursor::after(Dot {
+        stamp: receiver.regions().seen(shard()).get(incarnation),
+        incarnation,
+    });
     let (mut scan, mut out, mut waits) = (Scan::new(shard()), Vec::new(), 0);
     while waits < KEYS {
         let sent = if by_scan {
@@ -43,7 +45,7 @@ fn transfer(receiver: &mut Store, sender: &mut Store, disk: &mut TestDisk, by_sc
         }
     }
     assert!(merge(receiver, sender, &out));
-    sender.seen(shard()).iter().for_each(|dot| receiver.raise_seen(shard(), dot));
+    sender.regions().seen(shard()).iter().for_each(|dot| receiver.raise_seen(shard(), dot));
     waits
 }
 
@@ -97,7 +99,7 @@ fn a_merge_replaces_a_cold_value_without_reading_it() {
     delete(&mut eu, "c{a}1");
     pull(&mut us, &mut eu);
     assert_eq!([get(&mut us, "c{a}0"), get(&mut us, "c{a}1")], [Some("newer".into()), None]);
-    assert_eq!((us.cold_usage().keys, us.stats().cold.reads), (KEYS as u64 - 2, 0));
+    assert_eq!((us.cold().usage().keys, us.stats().cold.reads), (KEYS as u64 - 2, 0));
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn a_received_value_waits_for_a_disk_that_lags() {
         for expected in [Merged::Waits, later] {
             let state = states(Reader::new(&encoded))[0];
             assert_eq!(
-                us.merge_above(None, &state, eu.seen(shard()), &mut { SLICE }),
+                us.merge_above(None, &state, eu.regions().seen(shard()), &mut { SLICE }),
                 Ok(expected)
             );
             wait(&mut us, 100);

@@ -23,12 +23,13 @@ fn stored_effects_open() {
     store.replay_encoded(effects, 0).unwrap();
     store.continue_incarnation(shard());
     assert_eq!(
-        (store.dot(&key(COPIED)), store.incarnation(shard())),
+        (store.dot(&key(COPIED)), store.regions().incarnation(shard())),
         (Some(DOT), Some(DOT.incarnation))
     );
     assert_eq!(tombstones(&mut store), [Dot { stamp: Stamp(8), ..DOT }]);
     assert_eq!(
-        [store.seen(shard()), store.forgotten(shard())].map(VersionVector::newest),
+        [store.regions().seen(shard()), store.regions().forgotten(shard())]
+            .map(VersionVector::newest),
         [Stamp(9), Stamp(2)]
     );
 }
@@ -103,7 +104,9 @@ fn damaged_states_leave_a_store_and_its_replica_usable() {
         while let Ok(mut state) = State::read(&mut reader) {
             state.dot.stamp = Stamp(round);
             b.primary.prefetch_states(&[state]);
-            _ = b.primary.merge_above(None, &state, a.seen(shard()), &mut { Allowance::UNLIMITED });
+            _ = b.primary.merge_above(None, &state, a.regions().seen(shard()), &mut {
+                Allowance::UNLIMITED
+            });
         }
         b.replicate();
     }

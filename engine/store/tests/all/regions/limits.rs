@@ -34,7 +34,7 @@ fn without_summaries_the_oldest_tombstones_are_forgotten_when_they_lack_room() {
     store.set_region_memory(Some(16 * 100_000));
     for number in 0..5000 {
         delete(store, &format!("{COPIED}{number}"));
-        dots.extend(store.seen(shard()).iter());
+        dots.extend(store.regions().seen(shard()).iter());
         // This holds even without upkeep.
         assert!(store.region_stats().tombstone_bytes < 120_000);
     }
@@ -43,7 +43,7 @@ fn without_summaries_the_oldest_tombstones_are_forgotten_when_they_lack_room() {
     assert!((70_000..=100_000).contains(&stats.tombstone_bytes), "{stats:?}");
     assert_eq!(stats.tombstones + stats.displaced as usize, dots.len());
     kept.sort();
-    dots.retain(|it| !store.forgotten(shard()).covers(*it));
+    dots.retain(|it| !store.regions().forgotten(shard()).covers(*it));
     assert_eq!(kept, dots);
     pair.replicate();
     work(&mut pair.replica);
@@ -63,9 +63,10 @@ fn summaries_stay_within_their_room_when_it_shrinks_and_lose_no_tombstone() {
     for bytes in [100_000, 10_000] {
         store.set_region_memory(Some(16 * bytes));
         work(&mut store);
-        let (stats, summaries) = (store.region_stats(), store.summaries(shard()));
+        let (stats, summaries) = (store.region_stats(), store.regions().summaries(shard()));
         assert!(
-            stats.tombstone_bytes <= bytes + bytes / 8 && store.forgotten(shard()).is_empty(),
+            stats.tombstone_bytes <= bytes + bytes / 8
+                && store.regions().forgotten(shard()).is_empty(),
             "{stats:?}"
         );
         let mut folded = names[..names.len() - stats.tombstones].iter();
@@ -73,7 +74,7 @@ fn summaries_stay_within_their_room_when_it_shrinks_and_lose_no_tombstone() {
             folded.all(|it| summaries.horizon(Subject::Key, key(it).into(), |_| false).is_some())
         );
     }
-    store.forget_up_to(shard(), &store.seen(shard()).clone());
+    store.forget_up_to(shard(), &store.regions().seen(shard()).clone());
     work(&mut store);
     assert_eq!(store.region_stats().tombstone_bytes, 0);
 }
@@ -99,7 +100,7 @@ fn tombstones_of_scans_that_never_end_are_bounded_by_a_reset() {
         work(&mut store);
         let stats = store.region_stats();
         assert!(stats.tombstone_bytes < 22_000);
-        assert_eq!(stats.resets > 0, !store.forgotten(shard()).is_empty());
+        assert_eq!(stats.resets > 0, !store.regions().forgotten(shard()).is_empty());
     }
 }
 
@@ -109,7 +110,7 @@ fn tombstones_are_charged_until_they_are_forgotten_or_their_shard_is_dropped() {
     (0..2000).for_each(|it| delete(&mut pair.primary, &format!("{COPIED}{it}")));
     pair.replicate();
     let charged = |store: &Store| store.memory().blobs - store.region_stats().recent_bytes;
-    pair.primary.forget_up_to(shard(), pair.replica.seen(shard()));
+    pair.primary.forget_up_to(shard(), pair.replica.regions().seen(shard()));
     pair.replica.set_role(shard(), Role::Absent);
     for store in [&mut pair.primary, &mut pair.replica] {
         assert!(store.work(Budget { units: 100 }).more && charged(store) > 1500 * 56);
@@ -162,10 +163,12 @@ fn a_large_collection_travels_in_slices_even_if_it_keeps_changing() {
             wait(&mut b, if index == 8 { 11_000 } else { 0 });
             work(&mut b);
             assert!(b.is_empty());
-            let merged =
-                b.merge_above(None, &states(Reader::new(buffer))[0], a.seen(shard()), &mut {
-                    SLICE
-                });
+            let merged = b.merge_above(
+                None,
+                &states(Reader::new(buffer))[0],
+                a.regions().seen(shard()),
+                &mut { SLICE },
+            );
             assert_eq!(merged, Ok(if index < 16 { Merged::More } else { Merged::Applied }));
         }
         let mut c = region("c");

@@ -72,7 +72,7 @@ fn watchers_and_hot_copies_hear_of_a_merge_but_no_outbox_does() {
     pull(&mut b, &mut a);
     assert!(b.unread_effects(Listener::Waiters).flat_map(|it| it.keys()).eq([key(COPIED).into()]));
     assert!(!copy.is_valid(START));
-    assert_eq!((b.total_len(), b.incarnation(shard())), (1, None));
+    assert_eq!((b.total_len(), b.regions().incarnation(shard())), (1, None));
 }
 
 #[test]
@@ -130,7 +130,11 @@ fn a_state_waits_or_is_refused_and_then_changes_nothing() {
         (|store| store.pin(key(COPIED).slot), Ok(Merged::Waits)),
         (
             |store| {
-                store.begin_reset(Comparison::new(shard()), Stamp(1), &store.seen(shard()).clone());
+                store.begin_reset(
+                    Comparison::new(shard()),
+                    Stamp(1),
+                    &store.regions().seen(shard()).clone(),
+                );
             },
             Ok(Merged::Waits),
         ),
@@ -148,7 +152,12 @@ fn a_state_waits_or_is_refused_and_then_changes_nothing() {
         let mut b = Pair::new("b").primary;
         prepare(&mut b);
         assert_eq!(
-            b.merge_above(None, &states(Reader::new(&encoded))[0], a.seen(shard()), &mut { SLICE }),
+            b.merge_above(
+                None,
+                &states(Reader::new(&encoded))[0],
+                a.regions().seen(shard()),
+                &mut { SLICE }
+            ),
             expected
         );
         assert!(!b.exists(&key(COPIED)) && b.clock() < a.clock());

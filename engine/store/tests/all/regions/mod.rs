@@ -137,8 +137,8 @@ fn scan(store: &mut Store, wants: impl Fn(Dot) -> bool) -> Vec<u8> {
 
 /// The states of the sender's own writes that the receiver lacks, and the dot up to which they reach.
 fn recent(sender: &mut Store, receiver: &Store) -> Option<(Vec<u8>, Dot)> {
-    let incarnation = sender.incarnation(shard())?;
-    let stamp = receiver.seen(shard()).get(incarnation);
+    let incarnation = sender.regions().incarnation(shard())?;
+    let stamp = receiver.regions().seen(shard()).get(incarnation);
     let (mut cursor, mut out) = (RecentCursor::after(Dot { stamp, incarnation }), Vec::new());
     while sender.send_recent(shard(), &mut cursor, &mut { SLICE }, &mut out)? == Sent::More {}
     Some((out, cursor.dot()))
@@ -146,23 +146,27 @@ fn recent(sender: &mut Store, receiver: &Store) -> Option<(Vec<u8>, Dot)> {
 
 /// Returns false, and merges nothing, if the sender may hold values whose tombstones the receiver has forgotten.
 fn merge(receiver: &mut Store, sender: &Store, encoded: &[u8]) -> bool {
-    let mut known = sender.seen(shard()).clone();
-    known.join(sender.forgotten(shard()));
-    if !known.covers_all(receiver.forgotten(shard())) {
+    let mut known = sender.regions().seen(shard()).clone();
+    known.join(sender.regions().forgotten(shard()));
+    if !known.covers_all(receiver.regions().forgotten(shard())) {
         return false;
     }
     let mut reader = Reader::new(encoded);
     reader.set_clocks(sender.now().steady, receiver.now().steady);
     for mut state in states(reader) {
         let floor =
-            receiver.summaries(shard()).horizon(state.subject, state.key, |dot| known.covers(dot));
+            receiver
+                .regions()
+                .summaries(shard())
+                .horizon(state.subject, state.key, |dot| known.covers(dot));
         if floor >= Some(state.dot.stamp) {
             state.content = Content::Tombstone;
         }
         let mut merged = Merged::More;
         while merged == Merged::More {
-            merged =
-                receiver.merge_above(None, &state, sender.seen(shard()), &mut { SLICE }).unwrap();
+            merged = receiver
+                .merge_above(None, &state, sender.regions().seen(shard()), &mut { SLICE })
+                .unwrap();
         }
         assert_ne!(merged, Merged::Waits);
     }
@@ -171,21 +175,25 @@ fn merge(receiver: &mut Store, sender: &Store, encoded: &[u8]) -> bool {
 
 /// Brings the receiver up to date by a scan, after a reset if it needs one.
 fn pull(receiver: &mut Store, sender: &mut Store) {
-    let horizon = sender.forgotten(shard()).horizon(receiver.seen(shard()));
+    let horizon = sender.regions().forgotten(shard()).horizon(receiver.regions().seen(shard()));
     let comparison = compare(receiver, sender, shard());
     if let Some(horizon) = horizon {
-        receiver.begin_reset(comparison, horizon, sender.forgotten(shard()));
+        receiver.begin_reset(comparison, horizon, sender.regions().forgotten(shard()));
         work(receiver);
     }
-    let encoded = scan(sender, |dot| horizon.is_some() || !receiver.seen(shard()).covers(dot));
+    let encoded =
+        scan(sender, |dot| horizon.is_some() || !receiver.regions().seen(shard()).covers(dot));
     if merge(receiver, sender, &encoded) {
-        sender.seen(shard()).iter().for_each(|dot| receiver.raise_seen(shard(), dot));
+        sender.regions().seen(shard()).iter().for_each(|dot| receiver.raise_seen(shard(), dot));
     }
 }
 
 /// Sends only the sender's recent writes, if its list reaches back far enough.
 fn pull_recent(receiver: &mut Store, sender: &mut Store) {
-    if receiver.seen(shard()).covers_all(&sender.forgotten_or_summarized(shard()))
+    if receiver
+        .regions()
+        .seen(shard())
+        .covers_all(&sender.regions().forgotten_or_summarized(shard()))
         && let Some((encoded, dot)) = recent(sender, receiver)
         && merge(receiver, sender, &encoded)
     {

@@ -32,7 +32,7 @@ fn contents(store: &mut Store) -> BTreeSet<String> {
         NAMES.map(|it| format!("{it} {:?}", (get(store, it), store.metadata(&key(it))))),
     );
     // A forgotten tombstone keeps out older ones of its key until it is freed, which each store does in its own time.
-    let horizon = store.forgotten(shard()).newest();
+    let horizon = store.regions().forgotten(shard()).newest();
     let visited = store.visit_region_effects(shard(), store.now(), |effect| {
         if !matches!(effect, Effect::Record { dot, .. } if dot.stamp < horizon) {
             lines.insert(format!("{effect:?}"));
@@ -49,7 +49,7 @@ fn step(pair: &mut Pair, other: &mut Store, rng: &mut Rng, seed: u64) {
         0..30 => command(store, rng),
         30..40 => elsewhere(store, &NAMES, |it| (0..3).for_each(|_| command(it, rng))),
         40..44 => _ = store.remove(&key(NAMES[rng.usize(..4)]), Removal::Evicted),
-        44..46 => store.forget_up_to(shard(), other.seen(shard())),
+        44..46 => store.forget_up_to(shard(), other.regions().seen(shard())),
         46 if seed.is_multiple_of(2) => store.flush(None),
         47..51 => {
             pair.fail_over();
@@ -85,8 +85,8 @@ fn run(seed: u64) {
         let [receiver, sender] = stores.get_disjoint_mut(link).unwrap();
         pull(receiver, sender);
     }
-    let common = stores[0].seen(shard()).clone();
-    assert!(stores.iter().all(|it| *it.seen(shard()) == common), "seed {seed}");
+    let common = stores[0].regions().seen(shard()).clone();
+    assert!(stores.iter().all(|it| *it.regions().seen(shard()) == common), "seed {seed}");
     for name in &NAMES[..3] {
         let held = stores.iter_mut().filter_map(|it| Some((get(it, name)?, it.dot(&key(name)))));
         let held: BTreeSet<_> = held.collect();

@@ -9,13 +9,13 @@ fn seen_does_not_pass_the_effects_on_a_pinned_slot() {
     set(&mut pair.primary, COPIED, "held");
     (0..100).for_each(|_| set(&mut pair.primary, &other, "passes"));
     pair.replicate();
-    assert!(pair.replica.exists(&key(&other)) && pair.replica.seen(shard()).is_empty());
+    assert!(pair.replica.exists(&key(&other)) && pair.replica.regions().seen(shard()).is_empty());
     pair.primary.unpin(key(COPIED).slot);
     pair.primary.take_groups(&mut |shard, group| {
         assert!(group.len() < 100, "only the last step has been kept");
         pair.replica.follow(shard, group, START).unwrap();
     });
-    assert_eq!(pair.replica.seen(shard()), pair.primary.seen(shard()));
+    assert_eq!(pair.replica.regions().seen(shard()), pair.primary.regions().seen(shard()));
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn an_incarnation_continues_only_through_handovers() {
             }
         }
         set(&mut pair.primary, COPIED, "second");
-        assert_eq!(pair.primary.seen(shard()).len() == 1, handovers[0], "{handovers:?}");
+        assert_eq!(pair.primary.regions().seen(shard()).len() == 1, handovers[0], "{handovers:?}");
         // The list of a new primary lacks the writes of its predecessor.
         assert_eq!(recent(&mut pair.primary, &region("b")).is_none(), handovers[0]);
     }
@@ -43,7 +43,7 @@ fn an_incarnation_continues_only_through_handovers() {
 fn a_reset_runs_in_slices_waits_for_pinned_slots_and_survives_failovers() {
     let mut pair = Pair::new("a");
     (0..2000).for_each(|it| set(&mut pair.primary, &format!("{COPIED}{it}"), "old"));
-    let forgotten = pair.primary.seen(shard()).clone();
+    let forgotten = pair.primary.regions().seen(shard()).clone();
     set(&mut pair.primary, COPIED, "new");
     pair.primary.begin_reset(Comparison::new(shard()), forgotten.newest(), &forgotten);
     pair.primary.pin(key(COPIED).slot);
@@ -56,7 +56,10 @@ fn a_reset_runs_in_slices_waits_for_pinned_slots_and_survives_failovers() {
     pair.fail_over();
     work(&mut pair.primary);
     pair.replicate();
-    assert_eq!((pair.primary.total_len(), pair.replica.is_resetting(shard())), (1, false));
+    assert_eq!(
+        (pair.primary.total_len(), pair.replica.regions().is_resetting(shard())),
+        (1, false)
+    );
 }
 
 #[test]
@@ -70,7 +73,7 @@ fn a_key_that_a_full_sync_or_a_snapshot_leaves_out_has_a_tombstone_there() {
     pair.fail_over();
     pair.fail_over();
     for store in [&mut pair.primary, &mut restored] {
-        assert!(store.is_empty() && store.seen(shard()).covers(dot));
+        assert!(store.is_empty() && store.regions().seen(shard()).covers(dot));
         assert_eq!(tombstones(store), [dot]);
     }
 }
@@ -88,9 +91,9 @@ fn summaries_go_into_snapshots_and_count_as_forgotten_for_older_replicas() {
         pair.primary
             .visit_region_effects(shard(), Now::both(START), |it| restored.apply(it))
             .unwrap();
-        let seen = pair.primary.seen(shard());
-        assert_eq!(restored.summaries(shard()).dots(), *seen);
-        assert_eq!(pair.replica.summaries(shard()).dots() == *seen, summarizes);
-        assert_eq!(pair.replica.forgotten(shard()) == seen, !summarizes);
+        let seen = pair.primary.regions().seen(shard());
+        assert_eq!(restored.regions().summaries(shard()).dots(), *seen);
+        assert_eq!(pair.replica.regions().summaries(shard()).dots() == *seen, summarizes);
+        assert_eq!(pair.replica.regions().forgotten(shard()) == seen, !summarizes);
     }
 }

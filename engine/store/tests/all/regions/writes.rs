@@ -62,8 +62,8 @@ fn each_change_is_copied_or_invalidates() {
                 "{case}"
             );
             assert_eq!(
-                (other.seen(shard()), other.exists(&key(LOCAL))),
-                (store.seen(shard()), false),
+                (other.regions().seen(shard()), other.exists(&key(LOCAL))),
+                (store.regions().seen(shard()), false),
                 "{case}"
             );
             assert_eq!(store.dot(&key(LOCAL)), None, "{case}");
@@ -142,9 +142,9 @@ fn some_changes_are_no_writes() {
         for name in [COPIED, CACHED] {
             let mut store = region("a");
             prepare(&mut store, name);
-            let (seen, dot) = (store.seen(shard()).clone(), store.dot(&key(name)));
+            let (seen, dot) = (store.regions().seen(shard()).clone(), store.dot(&key(name)));
             command(&mut store, name);
-            assert_eq!(*store.seen(shard()), seen, "{case} {name}");
+            assert_eq!(*store.regions().seen(shard()), seen, "{case} {name}");
             if name == COPIED {
                 assert_eq!(store.dot(&key(name)).or(tombstones(&mut store).pop()), dot, "{case}");
             }
@@ -167,7 +167,7 @@ fn a_fill_in_several_commands_and_a_keep_alive_invalidate_nothing() {
         fill(&mut store);
         store.remove(&key(CACHED), Removal::Evicted);
         elsewhere(&mut store, &[CACHED], fill);
-        assert!(store.seen(shard()).is_empty(), "{class}");
+        assert!(store.regions().seen(shard()).is_empty(), "{class}");
     }
 }
 
@@ -196,7 +196,7 @@ fn refreshing_a_stale_value_invalidates_nothing() {
             panic!("it is stale")
         };
         end(&mut store, token);
-        assert!(store.seen(shard()).is_empty());
+        assert!(store.regions().seen(shard()).is_empty());
     }
 }
 
@@ -220,7 +220,7 @@ fn the_version_from_a_scratch_store_stays_unless_the_shard_has_moved_on() {
             wait(&mut store, 1);
             set(&mut store, &neighbour(), "later");
         }
-        let seen = store.seen(shard()).clone();
+        let seen = store.regions().seen(shard()).clone();
         store.give_back(&key, scratch.check_out(&key));
         store.record_effects(&scratch.take_effects());
         assert!(!seen.covers(store.dot(&key).unwrap()));

@@ -137,7 +137,7 @@ fn keys_are_left_out_only_once_memory_and_file_are_full() {
     let host = host(1, Policy::Adaptive, 8 << 20);
     assert!(filled(KEYS / 4).load(&host).unwrap().skipped_keys > 0);
     let store = host.stores().next().unwrap();
-    assert!(store.cold_usage().live_bytes > (8 << 20) / 5 * 4, "{:?}", store.cold_usage());
+    assert!(store.cold().usage().live_bytes > (8 << 20) / 5 * 4, "{:?}", store.cold().usage());
     assert!((POOL / 8 * 7..=POOL).contains(&store.memory().total()), "{:?}", store.memory());
 }
 

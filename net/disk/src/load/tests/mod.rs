@@ -174,10 +174,9 @@ fn nothing_expires_or_is_delivered_until_loading_is_ended() {
         assert_eq!(*host.libraries.lock().unwrap(), [b"library"]);
         host.work_after(1000);
         assert_eq!(host.keys() as u64, loaded.keys);
-        assert!(
-            host.stores()
-                .all(|it| !it.has_events() && it.next_due_ms().is_none() && it.clock() == clock)
-        );
+        assert!(host.stores().all(|it| !it.caching().has_events()
+            && it.next_due_ms().is_none()
+            && it.clock() == clock));
         host.stores().for_each(|mut store| store.end_loading());
         host.work_after(1000);
         let events: Vec<Event> = host.stores().filter_map(|mut store| store.take_event()).collect();

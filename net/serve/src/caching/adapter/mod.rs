@@ -23,7 +23,7 @@ pub const CACHING_SLICE_US: u64 = 75;
 
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
-    state.storage.caching.is_due() || state.store.has_events() || is_round_due(state)
+    state.storage.caching.is_due() || state.store.caching().has_events() || is_round_due(state)
 }
 
 #[inline]
@@ -33,7 +33,8 @@ fn is_round_due(state: &LaneState) -> bool {
 
 #[inline]
 pub fn turn(state: &mut LaneState) {
-    if !state.storage.caching.is_idle() || state.store.has_events() || is_round_due(state) {
+    if !state.storage.caching.is_idle() || state.store.caching().has_events() || is_round_due(state)
+    {
         work(state);
     }
 }

@@ -195,7 +195,7 @@ activities! {
         // A failed fetch evicts its key, so this too runs before changes are sent. Disk jobs that later rows create
         // make this row due again in the next turn.
         "cold_jobs" within COLD_JOBS_MAX "jobs", due |lane| cold::has_jobs(&lane.state.store, &lane.state.shared, lane.state.lane),
-            slice |lane| if lane.state.store.has_cold_file() { cold::submit_jobs(&mut lane.state) };
+            slice |lane| if lane.state.store.cold().is_on() { cold::submit_jobs(&mut lane.state) };
         "permit" within 1 "command",
             due |lane| lane.state.tasks.has_permit_to_pass(), slice |lane| lane.state.pass_permit_on();
         "notices" within (ROUTED_NOTICES_MAX.usual()) "notices",

@@ -132,7 +132,7 @@ impl Lane {
     #[inline]
     pub(super) fn do_requests_of_peers_wait(&self) -> bool {
         self.state.budget.pacer.must_wait()
-            || self.state.store.is_compression_swamped()
+            || self.state.store.compression().is_swamped()
             || self.state.cluster.nodes.as_ref().is_some_and(|it| it.has_too_many_delayed())
             || backpressure::do_links_wait(&self.state)
     }
@@ -168,7 +168,7 @@ impl Lane {
             self.read_link(id, do_requests_wait);
         }
         // With compression, even one frame may take a turn. Without it, only `spread` has much else to do at a replica.
-        let is_slow = self.state.store.has_had_dictionaries();
+        let is_slow = self.state.store.compression().has_had_dictionaries();
         if let Some(nodes) =
             self.state.cluster.nodes.as_ref().filter(|_| is_slow || self.state.cluster.is_spread)
         {

@@ -6,7 +6,7 @@ use crate::shared::origins::{OriginState, failing};
 
 pub const CACHING: &[Metric] = metrics! {
     "tags" Gauge Count Sum(|lane| lane.store.tag_count() as u64), "Tags in use. A tag counts once for each lane that has it.";
-    "leases" Gauge Count Sum(|lane| lane.store.lease_count() as u64), "Leases, including remembered absences and failures.";
+    "leases" Gauge Count Sum(|lane| lane.store.caching().lease_count() as u64), "Leases, including remembered absences and failures.";
     "undelivered_writes" Gauge Count Sum(|lane| lane.storage.caching.deliveries().count() as u64),
         "Writes that their origins have not taken yet.";
     "oldest_undelivered_seconds" Gauge Seconds Greatest(|lane| lane.storage.caching.deliveries().oldest_age_ms(lane.store.now().steady) / 1000),

@@ -13,21 +13,21 @@ pub const COLD: &[Metric] = metrics! {
         "The state of the disk for cold values: `off`, `ok`, `full`, `failing` or `stalled`.";
     "cold_last_error" Text Count Process(|it| last_error(it).into()),
         "The latest error of a read or write, or nothing.";
-    "cold_disk_problems" Gauge Count Sum(|lane| (lane.store.cold_health() != ColdHealth::Healthy).into()),
+    "cold_disk_problems" Gauge Count Sum(|lane| (lane.store.cold().health() != ColdHealth::Healthy).into()),
         "Lanes that find the disk full, failing or stalled.";
     "memory_hits" Counter Count Process(|it| ((it.number("keyspace_hits") - it.number("cold_hits")) as u64).into()),
         "The part of `keyspace_hits` that needed no cold value.";
     "cold_hits" Counter Count Sum(|lane| lane.store.stats().cold.hits),
         "The part of `keyspace_hits` that read a cold value.";
-    "cold_keys" Gauge Count Sum(|lane| lane.store.cold_usage().keys),
+    "cold_keys" Gauge Count Sum(|lane| lane.store.cold().usage().keys),
         "Keys whose values are on disk, including those of replicas.";
-    "cold_bytes" Gauge Size Sum(|lane| lane.store.cold_usage().live_bytes),
+    "cold_bytes" Gauge Size Sum(|lane| lane.store.cold().usage().live_bytes),
         "The disk space that those values need.";
-    "cold_file_used_bytes" Gauge Size Sum(|lane| lane.store.cold_usage().used_bytes),
+    "cold_file_used_bytes" Gauge Size Sum(|lane| lane.store.cold().usage().used_bytes),
         "The part of the cold files that is in use, including deleted values that wait for compaction.";
-    "cold_file_bytes" Gauge Size Sum(|lane| lane.store.cold_usage().capacity_bytes),
+    "cold_file_bytes" Gauge Size Sum(|lane| lane.store.cold().usage().capacity_bytes),
         "The capacity of the cold files, which is at most `cold-size`.";
-    "cold_buffer_bytes" Gauge Bytes Sum(|lane| lane.store.cold_usage().buffer_bytes),
+    "cold_buffer_bytes" Gauge Bytes Sum(|lane| lane.store.cold().usage().buffer_bytes),
         "Memory that is set aside for the buffers and tables of the cold files.";
     "cold_spills" Counter Count Sum(|lane| lane.store.stats().cold.spills), "Values that moved to disk.";
     "cold_promotions" Counter Count Sum(|lane| lane.store.stats().cold.promotions),
@@ -41,9 +41,9 @@ pub const COLD: &[Metric] = metrics! {
         "The median latency of those reads.";
     "cold_fetch_p99_us" Gauge Microseconds Process(|it| fetch_us(it, 99.0).into()),
         "The 99th percentile of the latency of those reads.";
-    "cold_fetches_waiting" Gauge Count Sum(|lane| lane.store.cold_usage().waiting_fetches),
+    "cold_fetches_waiting" Gauge Count Sum(|lane| lane.store.cold().usage().waiting_fetches),
         "Reads of values that wait in their lanes.";
-    "cold_io_pending" Gauge Count Sum(|lane| lane.store.cold_usage().jobs),
+    "cold_io_pending" Gauge Count Sum(|lane| lane.store.cold().usage().jobs),
         "Reads and writes that the I/O threads have not finished.";
     "cold_reads" Counter Count Sum(|lane| lane.store.stats().cold.reads),
         "Successful reads of the cold files, including those of compaction.";

@@ -280,7 +280,7 @@ impl LaneState {
             || self.cluster.nodes.as_ref().is_some_and(|nodes| nodes.table.awaits_handover(peer))
             || self.watchers.tracking.needs_link(peer)
             || self.watchers.backpressure.owes_signal(peer)
-            || self.store.has_lease_of(&clients_of(peer))
+            || self.store.caching().has_lease_of(&clients_of(peer))
             || self.first_watch_of(peer).is_some()
     }
 

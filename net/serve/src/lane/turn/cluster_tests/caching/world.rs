@@ -163,7 +163,7 @@ impl World {
                 let store = &lane.state.store;
                 lane.state.storage.caching.deliveries().count() == 0
                     && !store.is_marking()
-                    && !store.has_events()
+                    && !store.caching().has_events()
             })
         })?;
         self.origin.store_late_writes();
