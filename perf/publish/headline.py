@@ -13,8 +13,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-import readme
-from readme import RESULTS, ROOT
+import pages
+from pages import RESULTS, ROOT
 
 PAIR = "--only ringlane,valkey"
 # The clients of this tool mostly wait, so the build that the tests use is fast enough.
@@ -63,12 +63,12 @@ def stall_table(saved: dict[str, Any]) -> str:
         if name == "idle" or max(waits) >= STALL_US_MIN:
             durations = [f"{phase['seconds'] * 1000:.0f} ms" for phase in phases]
             rows.append([name, *(f"{wait / 1000:.1f} ms" for wait in waits), *durations])
-    return readme.table(rows)
+    return pages.table(rows)
 
 
 def outage_table(saved: dict[str, Any]) -> str:
     rows = [[it["fault"], f"{max(it['waits_us']) / 1e6:.2f} s"] for it in saved["results"]]
-    return readme.table([["event", "longest wait"], *rows])
+    return pages.table([["event", "longest wait"], *rows])
 
 
 SUMMARIES = {"stall": stall_table, "chaos-outage": outage_table, "chaos-handover": outage_table}
@@ -124,8 +124,7 @@ def main() -> None:
         }
         (RESULTS / f"{name}.json").write_text(json.dumps(saved, indent=2) + "\n")
         print(f"Measured {name} in {time.monotonic() - start:.0f} s.", flush=True)
-    subprocess.run(["perf/report", "perf/results"], cwd=ROOT, check=True)
-    readme.PAGE.write_text(readme.updated())
+    pages.write()
     if failed:
         raise SystemExit(f"These measurements failed, and keep their earlier results: {' '.join(failed)}")
 

@@ -4,10 +4,10 @@ use std::{fs, path::Path};
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// Where figures come from.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Machine {
     pub cpu: String,
     pub cores: usize,
@@ -59,7 +59,7 @@ pub fn check_output(option: &str, path: Option<&Path>) -> Result<()> {
 }
 
 /// A saved result of one tool.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Saved {
     /// Name of the tool, as `compare`; behind a hyphen what it measured if it measures several things.
     pub tool: String,
@@ -68,13 +68,9 @@ pub struct Saved {
     /// UTC, to the second.
     pub when: String,
     pub machine: Machine,
-    /// The version and commit of Ringlane, which `perf/headline` adds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub build: Option<String>,
     /// A table for people, in Markdown, with what must be said beside it.
     pub markdown: String,
     /// The figures of each round. Published results leave them out.
-    #[serde(default)]
     pub results: serde_json::Value,
 }
 
@@ -88,7 +84,6 @@ impl Saved {
             command: format!("perf/{script} {}", arguments.join(" ")).trim_end().to_owned(),
             when: utc_now(),
             machine: Machine::here(),
-            build: None,
             markdown,
             results: serde_json::to_value(results).context("results as JSON")?,
         })

@@ -1,10 +1,12 @@
-"""Checks that the README has the figures that perf/headline has saved."""
+"""Checks that README.md and perf/RESULTS.md have the figures that perf/headline has saved."""
 
 import runpy
 
+import pytest
 from support.server import ROOT
 
 
-def test_the_readme_matches_the_saved_results():
-    readme = runpy.run_path(str(ROOT / "perf/publish/readme.py"))
-    assert (ROOT / "README.md").read_text() == readme["updated"]()
+@pytest.mark.parametrize("name", ["README.md", "perf/RESULTS.md"])
+def test_the_page_matches_the_saved_results(name):
+    pages = runpy.run_path(str(ROOT / "perf/publish/pages.py"))
+    assert (ROOT / name).read_text() == pages["updated"]()[ROOT / name]

@@ -1,11 +1,10 @@
-"""Fills the marked parts of README.md from the tables in perf/results. It measures nothing."""
+"""Fills the marked parts of README.md and perf/RESULTS.md from the tables in perf/results. It measures nothing."""
 
 import json
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "README.md"
 RESULTS = ROOT / "perf/results"
 SERVERS = {
     "Ringlane, 1 thread": "ringlane",
@@ -109,10 +108,35 @@ When sharded, it takes {direct}x that of Valkey Cluster with a cluster client, a
 """
 
 
-def updated() -> str:
-    """Returns the README with the saved figures."""
-    parts = {"reasons": reasons(), "speed": speed(), "programs": programs(), "nodes": nodes()}
-    marked = re.compile(r"<!-- perf/headline: (\w+) -->.*?<!-- end -->", re.S)
-    return marked.sub(
-        lambda it: f"<!-- perf/headline: {it[1]} -->\n{parts[it[1]]}<!-- end -->", PAGE.read_text()
-    )
+def describe(result: str) -> str:
+    """Returns a saved table, followed by its command, build, date and machine."""
+    saved = json.loads((RESULTS / f"{result}.json").read_text())
+    machine = "{cpu}, {cores} cores, {memory_gib} GiB, Linux {kernel}".format(**saved["machine"])
+    method = f"`{saved['command']}`; {saved['build']}; {saved['when']}; {machine}"
+    return f"\n{saved['markdown'].rstrip()}\n\n<sub>{method}</sub>\n\n"
+
+
+def fill(page: Path, parts: dict[str, str]) -> str:
+    """Returns the page with each part between `<!-- NAME -->` and `<!-- end -->`."""
+    text, marked = page.read_text(), re.compile(r"<!-- (.+?) -->\n(?s:.*?)<!-- end -->")
+    if unmatched := set(marked.findall(text)) ^ set(parts):
+        raise ValueError(f"{page} has no mark, or there is no result, for: {', '.join(sorted(unmatched))}")
+    return marked.sub(lambda it: f"<!-- {it[1]} -->\n{parts[it[1]]}<!-- end -->", text)
+
+
+def updated() -> dict[Path, str]:
+    """Returns the text of each page with the saved figures."""
+    parts = {
+        ROOT / "README.md": {f"perf/headline: {it.__name__}": it() for it in (reasons, speed, programs, nodes)},
+        ROOT / "perf/RESULTS.md": {it.name: describe(it.stem) for it in RESULTS.glob("*.json")},
+    }
+    return {page: fill(page, parts[page]) for page in parts}
+
+
+def write() -> None:
+    for page, text in updated().items():
+        page.write_text(text)
+
+
+if __name__ == "__main__":
+    write()
