@@ -615,7 +615,10 @@ const DIFFERENT: &[(&str, &str)] = &[
          lane port, because it keeps using the port that it was given. A connection that has seen a standalone \
          server in INFO is refused.",
     ),
-    ("cluster|replicas", "The list is always empty, because replicas do not serve clients."),
+    (
+        "cluster|replicas",
+        "The list is always empty. `CLUSTER SLOTS` names the replicas of each shard.",
+    ),
     ("cluster|shards", SINGLE),
     (
         "cluster|slot-stats",
@@ -760,7 +763,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("replicaof", "It follows Redis or Valkey, for moving in. A cluster refuses it."),
     (
         "shutdown",
-        "The save follows the last reply. If it fails, the process exits with status 1. SAFE is never refused: a cluster node hands over first, even with NOW.",
+        "The save follows the last reply. If it fails, the process exits with status 1. A cluster node hands over its primaries first, unless NOW is given without SAFE. SAFE is never refused.",
     ),
     (
         "sync",

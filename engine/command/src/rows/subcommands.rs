@@ -117,7 +117,7 @@ commands! { CLUSTER;
         Cluster "3.0.0" "O(N) in the nodes" "Returns the primaries and their slots, one per line.";
     "cluster|replicas" Exactly(3) Neither None Single => Serve(On::Cluster), "node-id"
         [ADMIN LOADING STALE] [] [] [VARIES]
-        Cluster "5.0.0" "O(N) in the replicas" "Returns an empty list, because replicas do not serve clients.";
+        Cluster "5.0.0" "O(N) in the replicas" "Returns an empty list, because replicas belong to shards, not to nodes.";
     "cluster|shards" Exactly(2) Neither None Single => Serve(On::Cluster), ""
         [LOADING STALE] [] [] [VARIES]
         Cluster "7.0.0" "O(N) in the nodes" "Returns each primary with its slot ranges.";
