@@ -19,9 +19,8 @@ use ringlane_perf::{
     zipf::Popularity,
 };
 
-/// The `maxmemory` of every server. Each workload writes enough to fill the replication logs, which take a sixteenth.
+/// The `maxmemory` of every server. Each workload writes enough to fill the replication logs, which take up to a sixteenth.
 pub const NODE_BYTES: u64 = 512 << 20;
-pub const LOG_BYTES: u64 = NODE_BYTES / 16;
 
 const CONNECTIONS: usize = 48;
 const HOUR_MS: u64 = 3_600_000;

@@ -8,7 +8,7 @@ use ringlane_perf::{groups::Group, machine::Machine};
 use ringlane_store::string_entry_bytes;
 use serde_json::{Value, json};
 
-use crate::bench::{Bench, LOG_BYTES, Requests, Usage, set_class};
+use crate::bench::{Bench, Requests, Usage, set_class};
 
 const SMALL: Requests = Requests {
     items: 200_000,
@@ -139,7 +139,9 @@ fn single(bench: &Bench, costs: &mut Value) -> Result<()> {
 
 fn spread(bench: &Bench, costs: &mut Value) -> Result<()> {
     let [write] = profiles(bench, [(&filled(bench, bench.start(3, 1, "--copies 1")?)?, WRITE)])?;
-    let cluster = filled(bench, bench.start(3, 1, "")?)?;
+    let cluster = bench.start(3, 1, "")?;
+    costs["memory-bytes"]["node"] = rounded(cluster.resident_bytes()? / 3.0, 0);
+    let cluster = filled(bench, cluster)?;
     let [read, replicated, forwarded] =
         profiles(bench, [READ, WRITE, (0.0, Some(0))].map(|it| (&cluster, it)))?;
     record(costs, &["spread", "read"], &[(1.0, read)]);
@@ -167,12 +169,6 @@ fn spread(bench: &Bench, costs: &mut Value) -> Result<()> {
     costs["message-ns"] =
         rounded((waking_ns(sparse[1], forwarded[1]) - wake_ns) / (2.0 * FORWARDED), 0);
 
-    let item = costs["memory-bytes"]["item"].as_f64().expect("memory is measured first");
-    let data = |it: Requests| {
-        it.items as f64 * (item + string_entry_bytes(it.key_bytes, it.value_bytes, false) as f64)
-    };
-    costs["memory-bytes"]["node"] =
-        rounded(cluster.resident_bytes()? / 3.0 - data(SMALL) - data(LARGE) - LOG_BYTES as f64, 0);
     drop(cluster);
     regions(bench, costs, [write, replicated])
 }
