@@ -7,6 +7,7 @@ import json
 import os
 import platform
 import re
+import statistics
 import subprocess
 import tempfile
 import time
@@ -17,38 +18,35 @@ import pages
 from pages import RESULTS, ROOT
 
 PAIR = "--only ringlane,valkey"
-# The clients of this tool mostly wait, so the build that the tests use is fast enough.
-CHAOS = "env PERF_PROFILE=test-server scripts/chaos"
 HEADLINE = {
     "speed": f"perf/compare {PAIR} --scenario p16,c50 --two-lanes --epoll --starts 3 --rounds 4 --rounds-max 9 --seconds 0.3",
     "deep": f"perf/compare --deep {PAIR} --rounds 5 --rounds-max 13 --seconds 0.5",
     "latency": "perf/latency --lanes 1 --epoll --rounds 3 --seconds 0.4 --svg perf/results/latency.svg",
     "programs": "perf/applications --lanes 1,2,2e --rounds 5 --loads get-1,get-10,mget-1,web,bullmq,celery,set-1MB",
     "memory": "perf/memory --only ringlane,valkey,redis --items 2000000 --value-sizes 32,512 --ttl yes",
-    "save": "perf/persistence --measure busy-save --keys 5000000",
     "stalls": f"perf/stall {PAIR} --part collections --elements 500000",
-    "nodes": f"perf/compare --replicated {PAIR} --keys 500000 --value-size 100 --rounds 5 --rounds-max 16 --seconds 0.25",
-    "failover": f"{CHAOS} outage --rounds 2",
+    "memory-small": f"perf/memory {PAIR} --items 100000 --value-sizes 32 --ttl yes",
+    "memcached": "perf/compare --memcached --seconds 0.4",
+    "misses": f"perf/misses {PAIR},memcached 300000,~500,64 600000,~700,256 traces/orm-busy.csv.zst,~8000,128 600000,2000,256",
+    "failover": "scripts/chaos availability --rounds 2",
 }
 OTHERS = {
+    "save": "perf/persistence --measure busy-save --keys 5000000",
+    "nodes": f"perf/compare --replicated {PAIR} --keys 500000 --value-size 100 --rounds 5 --rounds-max 16 --seconds 0.25",
     "commands": f"perf/compare {PAIR} --commands all --rounds 3 --seconds 0.3",
     "queues": "perf/applications --replicated --lanes 1,2 --rounds 3 --loads web,bullmq,celery",
-    "memcached": "perf/compare --memcached --seconds 0.4",
     "http": "perf/http --rounds 3 --seconds 1",
     "security": "perf/security --keys 300000 --rounds 3 --seconds 0.3",
     "memory-plain": f"perf/memory {PAIR},redis,memcached --items 2000000 --value-sizes 32,512 --ttl no",
-    "memory-small": f"perf/memory {PAIR} --items 100000 --value-sizes 32 --ttl yes",
     "collections": f"perf/memory {PAIR},redis --collections",
     "capacity": "perf/capacity --rounds 3 --seconds 0.5",
     "persistence": "perf/persistence --measure load,save,everysec,journal-load,always,shutdown,replica --keys 2000000 --seconds 1",
     "expiry": f"perf/stall {PAIR} --part keys --items 2000000 --expiring 500000",
-    "restarts": f"{CHAOS} handover --rounds 3",
     "caching": "perf/caching --rounds 3",
     "regions": "perf/regions --rounds 3",
     "hitratio": "perf/hitratio traces",
     "hitratio-sizes": "perf/hitratio traces --sizes ~8000 --percent 10",
-    "misses": f"perf/misses {PAIR},memcached 300000,~500,64 600000,~700,256 traces/orm-busy.csv.zst,~8000,128 600000,2000,256",
-    "plan": "perf/plan target/costs.json",
+    "plan": "perf/plan bin/src/plan/costs.json",
 }
 COMMANDS = HEADLINE | OTHERS
 TOOLS_WITHOUT_JSON = ("perf/applications", "perf/http")
@@ -67,11 +65,15 @@ def stall_table(saved: dict[str, Any]) -> str:
 
 
 def outage_table(saved: dict[str, Any]) -> str:
-    rows = [[it["fault"], f"{max(it['waits_us']) / 1e6:.2f} s"] for it in saved["results"]]
-    return pages.table([["event", "longest wait"], *rows])
+    rows = [["event", "longest wait", "unavailable", "events a year within 99.99%"]]
+    for it in saved["results"]:
+        wait, unavailable = max(it["waits_us"]) / 1e6, statistics.mean(it["unavailable_seconds"])
+        per_year = "any number" if it["events_per_year"] is None else f"{it['events_per_year']:,}"
+        rows.append([f"`{it['layout']}`: {it['fault']}", f"{wait:.2f} s", f"{unavailable:.2f} s", per_year])
+    return pages.table(rows)
 
 
-SUMMARIES = {"stall": stall_table, "chaos-outage": outage_table, "chaos-handover": outage_table}
+SUMMARIES = {"stall": stall_table, "chaos-availability": outage_table}
 
 
 def machine() -> dict[str, object]:
@@ -90,7 +92,10 @@ def measure(command: str) -> tuple[str, str]:
     if words[0] in TOOLS_WITHOUT_JSON:
         return Path(words[0]).name, subprocess.check_output(words, cwd=ROOT, text=True)
     with tempfile.NamedTemporaryFile() as file:
-        subprocess.run([*words, "--json", file.name], cwd=ROOT, check=True)
+        done = subprocess.run([*words, "--json", file.name], cwd=ROOT, check=False)
+        # A tool that saves its figures and then fails has missed a target. Such figures are published too.
+        if not os.path.getsize(file.name):
+            done.check_returncode()
         saved = json.load(file)
     summarize = SUMMARIES.get(saved["tool"])
     return saved["tool"], summarize(saved) if summarize else saved["markdown"]

@@ -3,6 +3,7 @@
 import runpy
 
 import pytest
+
 from support.server import ROOT
 
 

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import runpy
 import subprocess
 
 import pytest
@@ -175,9 +176,14 @@ def test_passing_a_request_on_costs_what_the_comparisons_with_valkey_have_measur
         ]
         return cores[0] / cores[1]
 
-    # A GET at the primary of the layout single takes 0.47 of Valkey's CPU time. Two of three requests are relayed.
+    # Two of three requests are relayed.
     relayed = 1 + (times_direct("--nodes 3 --node-cpus 1 --layout single") - 1) * 3 / 2
-    assert 0.47 * relayed == pytest.approx(1.1, rel=0.05)
+    ranges = runpy.run_path(str(ROOT / "perf/publish/pages.py"))["column"]("nodes", "range")
+    at_primary, at_replica = (
+        [float(it) for it in re.findall(r"[\d.]+", ranges[f"GET, 16 deep, `single`, {route}"])]
+        for route in ("at the primary", "relayed by a replica")
+    )
+    assert at_replica[0] / at_primary[1] <= relayed <= at_replica[1] / at_primary[0]
 
 
 @pytest.mark.parametrize(
