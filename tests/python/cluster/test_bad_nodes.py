@@ -44,7 +44,7 @@ def holders(cluster, client):
 
 def keys_on(cluster, client, *ports):
     of = holders(cluster, client)
-    return [key for key in (b"key:%d" % number for number in range(3000)) if of(key) == list(ports)]
+    return [key for key in (b"key:%d" % number for number in range(3000)) if of(key) == ports]
 
 
 @contextlib.contextmanager
