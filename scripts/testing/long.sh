@@ -12,7 +12,7 @@ client_tests=(clients/test_client_recovery.py)
 restart_tests=(persistence migration)
 memory_tests=(memory/test_memory_limit.py)
 isolation_tests=(memory/test_isolation.py)
-footprint_tests=(memory/test_{{lane,save,restart,buffer}_memory,pages,address_space}.py)
+footprint_tests=(memory/test_{{lane,save,restart,buffer}_memory,pages,address_space}.py server/test_plan.py)
 region_tests=(regions cluster/test_{scaling,zones,copies}.py)
 value_tests=(values)
 memcached_tests=(memcached)
@@ -199,7 +199,7 @@ stage_memory() { RINGLANE_SEEDS=${RINGLANE_SEEDS:-$((12 * soak))} long_memory_te
 
 stage_isolation() { long_memory_tests "${isolation_tests[@]}"; }
 
-# The memory that lanes, buffers, saves, restarts and compressed pages take.
+# The memory that lanes, buffers, saves, restarts and compressed pages take, and the items that planned nodes hold.
 stage_footprint() {
     install_pages
     long_memory_tests "${footprint_tests[@]}"
