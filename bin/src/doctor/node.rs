@@ -209,9 +209,14 @@ fn node_password(node: &Node) -> Option<Finding> {
 }
 
 fn alerts(node: &Node) -> impl Iterator<Item = Finding> {
-    let firing =
-        node.info.of_each("alert_", "firing").into_iter().filter(|(_, firing)| *firing > 0.0);
-    firing.map(|(name, _)| {
+    // The server evaluates its alerts once a second, so right after a start this one can lag behind its cause.
+    let threshold = node.info.of_each("alert_", "threshold").get("persistence").copied();
+    let problems = node.info.number("persistence_problems");
+    let persistence_is_due = threshold.is_some_and(|it| it > 0.0 && problems >= it);
+    let is_firing = move |(name, firing): &(&str, f64)| {
+        *firing > 0.0 || (*name == "persistence" && persistence_is_due)
+    };
+    node.info.of_each("alert_", "firing").into_iter().filter(is_firing).map(|(name, _)| {
         let summary = ringlane_http::alert_summary(name).unwrap_or_default();
         let cause = match (name, node.info.text("persistence_error")) {
             ("persistence", error) if !error.is_empty() => format!(" {}", sentence(error)),
@@ -228,7 +233,10 @@ fn alerts(node: &Node) -> impl Iterator<Item = Finding> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
+    use crate::info::Info;
 
     #[test]
     fn epoll_is_a_finding_only_where_the_kernel_has_io_uring() {
@@ -260,6 +268,20 @@ mod tests {
             let info = format!("disk_free_bytes:{free},used_memory_dataset:100,maxmemory:1000");
             let found = disk(&Node::with(&info, settings)).map(|it| it.severity);
             assert_eq!(found, expected, "{free} {settings:?}");
+        }
+    }
+
+    #[test]
+    fn a_problem_of_persistence_is_serious_before_its_alert_has_been_evaluated() {
+        for (problems, threshold, expected) in
+            [(1, 1, &[Serious][..]), (0, 1, &[]), (1, 2, &[]), (1, 0, &[])]
+        {
+            let text = format!(
+                "persistence_problems:{problems}\nalert_persistence:firing=0,threshold={threshold}"
+            );
+            let node = Node { info: Info::read(&text, Instant::now()), ..Node::with("", &[]) };
+            let found: Vec<_> = alerts(&node).map(|it| it.severity).collect();
+            assert_eq!(found, expected, "{text}");
         }
     }
 
