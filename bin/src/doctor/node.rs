@@ -279,7 +279,8 @@ mod tests {
             let text = format!(
                 "persistence_problems:{problems}\nalert_persistence:firing=0,threshold={threshold}"
             );
-            let node = Node { info: Info::read(&text, Instant::now()), ..Node::with("", &[]) };
+            let mut node = Node::with("", &[]);
+            node.info = Info::read(&text, Instant::now());
             let found: Vec<_> = alerts(&node).map(|it| it.severity).collect();
             assert_eq!(found, expected, "{text}");
         }
