@@ -135,25 +135,26 @@ fn deliver_run(
 ) -> usize {
     let is_usual =
         state.clients.offers.is_empty() && !state.budget.credit.is_closed() && !replies.has_blobs();
-    match header.return_to(0) {
-        ReturnTo::Place { connection: id, .. }
-            if is_usual
-                && state.cluster.role_check.admits_all()
-                && let Some(connection) = state.clients.connections.get(id)
-                && connection.blocked.is_none()
-                && connection.offered.is_none()
-                && connection.forwarded == 0 =>
-        {
-            let (count, last_bytes) = connection.replies.fill_places(replies, answers);
-            connection.note_answered();
-            connection.note_replies(count, last_bytes);
-            connection.mark_dirty(&mut state.clients.dirty);
-            if !connection.input.is_empty() {
-                state.mark_ready(id);
-            }
-            state.clients.client_memory.note_replies(count);
-            count
+    let recipient = header.return_to(0);
+    if let ReturnTo::Place { connection: id, .. } = recipient
+        && is_usual
+        && state.cluster.role_check.admits_all()
+        && let Some(connection) = state.clients.connections.get(id)
+        && connection.blocked.is_none()
+        && connection.offered.is_none()
+        && connection.forwarded == 0
+    {
+        let (count, last_bytes) = connection.replies.fill_places(replies, answers);
+        connection.note_answered();
+        connection.note_replies(count, last_bytes);
+        connection.mark_dirty(&mut state.clients.dirty);
+        if !connection.input.is_empty() {
+            state.mark_ready(id);
         }
+        state.clients.client_memory.note_replies(count);
+        return count;
+    }
+    match recipient {
         ReturnTo::Part { gather: index, .. } if is_usual && !state.store.may_fetch() => {
             let gather = state.exchange.gathers.get(index);
             let count = answers.map(|(part, it)| gather.add_reply(part, replies, it)).count();
