@@ -113,6 +113,8 @@ fn event(message: &Value) -> Bytes {
         value => write(value),
     }
     text.extend_from_slice(b"\n\n");
+    // Several events wait for each client that does not read, so they keep no spare capacity.
+    text.shrink_to_fit();
     Bytes::from(text)
 }
 

@@ -176,8 +176,7 @@ impl LaneConnection {
                 break;
             }
         }
-        let rest = self.input.split_off(begin);
-        Ok(Answers::new(std::mem::replace(&mut self.input, rest), ends, is_cut_short, hold))
+        Ok(Answers::new(take_front(&mut self.input, begin), ends, is_cut_short, hold))
     }
 
     /// Sends the request until more input has arrived. The result is false if the connection has closed.
@@ -217,6 +216,16 @@ impl LaneConnection {
     }
 }
 
+/// Removes and returns the first `length` bytes. Only the shorter part gets a new buffer. An event stream would otherwise
+/// allocate one of a different size for each message, and the allocator's cache of each thread would keep them all.
+fn take_front(input: &mut Vec<u8>, length: usize) -> Vec<u8> {
+    if length < input.len() - length {
+        return input.drain(..length).collect();
+    }
+    let rest = input.split_off(length);
+    std::mem::replace(input, rest)
+}
+
 /// Returns the least capacity with which the incomplete reply at `begin` can be read further, and a capacity to grow to.
 /// A string gets all its room at once, so that it waits for memory before it is read and not halfway.
 fn capacity_for(input: &[u8], begin: usize) -> RangeInclusive<usize> {
@@ -233,4 +242,20 @@ fn string_reply_bytes(reply: &[u8]) -> Option<usize> {
     let digits = &rest[..rest.iter().position(|byte| *byte == b'\r')?];
     let bytes: usize = std::str::from_utf8(digits).ok()?.parse().ok()?;
     Some(digits.len() + bytes + "$\r\n\r\n".len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longer_part_keeps_the_buffer() {
+        for length in 0..=6 {
+            let mut input = b"abcdef".to_vec();
+            let buffer = input.as_ptr();
+            let front = take_front(&mut input, length);
+            assert_eq!((&front[..], &input[..]), b"abcdef".split_at(length));
+            assert_eq!(if length < 3 { input.as_ptr() } else { front.as_ptr() }, buffer);
+        }
+    }
 }
