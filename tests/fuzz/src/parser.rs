@@ -49,6 +49,11 @@ fn hear<'a>(limits: &Limits, pieces: impl Iterator<Item = &'a [u8]>) -> Heard {
                     start += consumed;
                     break;
                 }
+                // The parser goes on to skip such a command. It is heard as one without arguments.
+                Err(ProtocolError::TooManyArguments) => {
+                    assert!(!parser.is_idle() && args.is_empty() && blobs.is_empty());
+                    heard.0.push(Vec::new());
+                }
                 Err(error) => {
                     assert!(parser.is_idle() && !error.to_string().contains(['\r', '\n']));
                     heard.1 = Some(error);
