@@ -33,6 +33,12 @@ pub trait Sink {
 
     /// Counts messages that were dropped, and whose subscribers are therefore disconnected.
     fn count_dropped(&mut self, _messages: u64) {}
+
+    /// Whether memory for output is short. Messages are then written in slices, so that each slice is sent or counted
+    /// before the next is copied.
+    fn is_memory_tight(&self) -> bool {
+        false
+    }
 }
 
 /// The messages that this lane has accepted but not yet written to all subscribers.
@@ -78,7 +84,7 @@ struct SlicedBurst {
 
 impl Delivery {
     /// Writes a message to all its subscribers. Returns false if it must be queued instead, because it has many
-    /// subscribers or other messages are waiting.
+    /// subscribers, other messages are waiting or memory is tight.
     pub(crate) fn write_now(
         &mut self,
         message: &Message,
@@ -86,8 +92,7 @@ impl Delivery {
         sink: &mut impl Sink,
     ) -> bool {
         self.end_run(to, sink);
-        if self.is_paused || self.has_queue() || to.receivers(message) > DELIVERIES_PER_SLICE.get()
-        {
+        if self.must_queue(sink) || to.receivers(message) > DELIVERIES_PER_SLICE.get() {
             return false;
         }
         write_all(std::slice::from_ref(message), to, sink);
@@ -104,7 +109,7 @@ impl Delivery {
     ) -> bool {
         // A client that is subscribed to a channel and to a matching pattern must get each message twice before the
         // next one, which rules out runs.
-        if to.patterns() > 0 || self.is_paused || self.has_queue() {
+        if to.patterns() > 0 || self.must_queue(sink) {
             return self.write_now(message, to, sink);
         }
         if !self.fits_run(message) {
@@ -186,6 +191,10 @@ impl Delivery {
     #[inline]
     pub fn has_passed(&self, end: End) -> bool {
         self.queue.has_passed(end)
+    }
+
+    fn must_queue(&self, sink: &impl Sink) -> bool {
+        self.is_paused || self.has_queue() || sink.is_memory_tight()
     }
 
     fn fits_run(&self, message: &Message) -> bool {
@@ -364,6 +373,26 @@ mod tests {
         assert!(sink.is_empty());
         assert!(delivery.write_soon(&message("b", "3"), &to, &mut sink));
         assert_eq!(sink, ["0: message a 1 message a 2"]);
+    }
+
+    #[test]
+    fn a_message_is_queued_while_memory_is_tight() {
+        struct Tight(Vec<String>);
+        impl Sink for Tight {
+            fn write(&mut self, to: ConnectionId, messages: &mut Encoded<'_>) {
+                self.0.write(to, messages);
+            }
+
+            fn is_memory_tight(&self) -> bool {
+                true
+            }
+        }
+
+        let (mut delivery, to, mut sink) = (Delivery::default(), subscribers(1), Tight(Vec::new()));
+        assert!(delivery.write_soon(&message("a", "1"), &to, &mut Vec::new()));
+        assert!(!delivery.write_soon(&message("a", "2"), &to, &mut sink));
+        assert!(!delivery.write_now(&message("a", "3"), &to, &mut sink));
+        assert_eq!(sink.0, ["0: message a 1"]);
     }
 
     #[test]

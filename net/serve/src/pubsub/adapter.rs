@@ -10,6 +10,7 @@ use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::listeners::PortKind;
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
+use ringlane_memory::ClientBudget;
 use ringlane_message::mailer::Mailer;
 use ringlane_message::notes::{Kind, Message, Note, Source};
 use ringlane_message::parcel::ReturnTo;
@@ -31,6 +32,7 @@ pub struct ConnectionSink<'a> {
     lane: LaneId,
     connections: &'a mut Connections,
     dirty: &'a mut Vec<ConnectionId>,
+    budget: &'a ClientBudget,
     /// The hard output limit of subscribers, or 0 for none.
     hard_bytes: u64,
     over_limit: SmallVec<[ConnectionId; 4]>,
@@ -66,6 +68,11 @@ impl Sink for ConnectionSink<'_> {
 
     fn count_dropped(&mut self, messages: u64) {
         *self.dropped += messages;
+    }
+
+    #[inline]
+    fn is_memory_tight(&self) -> bool {
+        self.budget.is_tight()
     }
 }
 
@@ -104,6 +111,7 @@ impl LaneState {
             lane: self.lane,
             connections: &mut self.clients.connections,
             dirty: &mut self.clients.dirty,
+            budget: self.clients.client_memory.budget(),
             hard_bytes: self.config.live.output_limits.pubsub.hard_bytes,
             over_limit: SmallVec::new(),
             dropped: &mut self.metrics.stats.notices_dropped,
