@@ -152,6 +152,8 @@ pub struct Connection {
     /// The lane awaits so many replies that this connection may await only one.
     pub is_crowded_out: bool,
     pub is_budget_tight: bool,
+    /// The bytes of replies that it may await from other lanes.
+    pub pipeline_bytes: usize,
     /// The replies that may be outstanding after an import. It grows with each reply.
     import_window: u16,
     /// The length of the last reply that came from another lane.
@@ -233,6 +235,7 @@ impl Connection {
             offered: None,
             is_crowded_out: false,
             is_budget_tight: false,
+            pipeline_bytes: UNASKED_BYTES_MAX,
             import_window: u16::MAX,
             reply_bytes: FIRST_REPLY_BYTES,
             forwarded: 0,
@@ -645,7 +648,7 @@ impl Connection {
         {
             1
         } else {
-            (UNASKED_BYTES_MAX / self.reply_bytes.max(1))
+            (self.pipeline_bytes / self.reply_bytes.max(1))
                 .max(PLACES_MIN)
                 .min(self.import_window.into())
         }

@@ -76,6 +76,13 @@ impl Allowances {
         self.sent.saturating_sub(self.settled) as usize
     }
 
+    /// Returns the bytes of replies that one connection may await. With many lanes, each may have less room than
+    /// `UNASKED_BYTES_MAX`.
+    #[inline]
+    pub fn pipeline_bytes(&self) -> usize {
+        self.room_bytes.min(UNASKED_BYTES_MAX)
+    }
+
     /// Whether replies of this length would soon exceed the allowance. Their connection then awaits one at a time, which
     /// costs less than an offer for each.
     #[inline]
@@ -95,7 +102,7 @@ impl Allowances {
         let of_lane =
             (self.awaited() + requests).saturating_mul(UNASKED_BYTES_MAX) / self.room_bytes;
         let least = of_lane.max(if is_budget_spent { SHORT_DEPTH } else { 1 });
-        Depths { least, requests }
+        Depths { least, requests, step: requests * (UNASKED_BYTES_MAX / self.pipeline_bytes()) }
     }
 }
 
@@ -103,13 +110,15 @@ impl Allowances {
 pub struct Depths {
     least: usize,
     requests: usize,
+    /// The depth that each earlier reply of the connection adds.
+    step: usize,
 }
 
 impl Depths {
     /// Returns the depth for a command whose connection awaits so many earlier replies.
     #[inline]
     pub fn behind(self, replies: usize) -> u8 {
-        let ahead = replies * self.requests;
+        let ahead = replies * self.step;
         let depth = if ahead == 0 && self.requests == 1 {
             self.least.min(SHORT_DEPTH)
         } else {
@@ -132,6 +141,17 @@ mod tests {
             let depths = allowances.depths(1, false);
             assert_eq!((depths.behind(0), depths.behind(3)), (alone, pipelined), "{sent}");
         }
+    }
+
+    #[test]
+    fn one_pipeline_fits_into_the_room_of_its_lane() {
+        let mut allowances = Allowances::default();
+        allowances.tick(16);
+        allowances.end_turn(0, 0);
+        let depths = allowances.depths(1, false);
+        let fits = |ahead: &usize| UNASKED_BYTES_MAX / usize::from(depths.behind(*ahead)) > 4096;
+        assert_eq!((0..1000).filter(fits).count(), ROOM_BYTES_MIN / 4096);
+        assert_eq!(allowances.pipeline_bytes(), ROOM_BYTES_MIN);
     }
 
     #[test]
