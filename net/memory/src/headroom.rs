@@ -5,6 +5,10 @@
 const PART_MAX: usize = 8;
 /// The next burst may be larger than the last by this part of it.
 const GROWTH_PART: usize = 4;
+/// That growth is at most this part of the limit, or these bytes if they are more. A larger burst has reached the limits of
+/// its buffers, so keys would be evicted for room that nothing uses.
+const GROWTH_PART_MAX: usize = 32;
+const GROWTH_BYTES_FLOOR: usize = 6 << 20;
 /// Without further bursts, that much is given back to the keys in this time.
 const DECAY_MS: usize = 8000;
 
@@ -22,7 +26,8 @@ impl Headroom {
         let bytes_max = limit / PART_MAX;
         let decay = (bytes_max / DECAY_MS).saturating_mul(passed_ms as usize);
         self.peak = self.peak.saturating_sub(decay).clamp(bytes, bytes + bytes_max);
-        (self.peak - bytes + self.peak / GROWTH_PART).min(bytes_max)
+        let growth_max = (limit / GROWTH_PART_MAX).max(GROWTH_BYTES_FLOOR);
+        (self.peak - bytes + (self.peak / GROWTH_PART).min(growth_max)).min(bytes_max)
     }
 }
 
@@ -42,6 +47,13 @@ mod tests {
             (0, 9000, 0),
         ] {
             assert_eq!(headroom.after(bytes, 64_000, now_ms), expected, "{bytes} at {now_ms}");
+        }
+    }
+
+    #[test]
+    fn a_large_burst_is_not_expected_to_grow_by_a_quarter() {
+        for (bytes, limit, expected) in [(16, 100, 4), (40, 100, 6), (100, 320, 10)] {
+            assert_eq!(Headroom::default().after(bytes << 20, limit << 20, 0), expected << 20);
         }
     }
 }
