@@ -589,6 +589,7 @@ impl Lane {
         let id = self.state.clients.connections.insert(Some(socket), session);
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.connections.fetch_add(1, Ordering::Relaxed);
+        self.state.clients.client_memory.expect_connections_on(self.state.shared.lanes());
         let connection = self.state.clients.connections.get(id).expect("just inserted");
         (connection.input.bytes, connection.input.parser) = input;
         connection.receiving = true;

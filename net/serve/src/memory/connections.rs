@@ -226,6 +226,12 @@ impl ClientMemory {
         }
     }
 
+    /// Shares the room for replies with so many lanes until the next tick counts those that have connections. A lane calls
+    /// this for each connection that it gets, because a burst may reach all lanes between two ticks.
+    pub fn expect_connections_on(&mut self, lanes: usize) {
+        self.allowances.share_room(lanes);
+    }
+
     /// Counts a reply from another lane.
     #[inline]
     pub fn note_replies(&mut self, count: usize) {

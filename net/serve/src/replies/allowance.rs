@@ -28,6 +28,7 @@ pub struct Allowances {
     /// The requests that have been answered, or that have taken so long that they no longer count.
     settled: u64,
     sent_at_last_tick: u64,
+    node_room_bytes: usize,
     room_bytes: usize,
     /// The lanes of the node that have connections, and share the room.
     lanes: usize,
@@ -39,6 +40,7 @@ impl Default for Allowances {
             sent: 0,
             settled: 0,
             sent_at_last_tick: 0,
+            node_room_bytes: NODE_ROOM_BYTES_MIN,
             room_bytes: NODE_ROOM_BYTES_MIN,
             lanes: 1,
         }
@@ -61,14 +63,20 @@ impl Allowances {
     pub fn end_turn(&mut self, sent: u64, room_bytes: usize) {
         // Some replies are to commands that have waited on this lane.
         (self.sent, self.settled) = (sent, self.settled.min(sent));
-        self.room_bytes =
-            ((room_bytes / REPLY_COPIES).max(NODE_ROOM_BYTES_MIN) / self.lanes).max(ROOM_BYTES_MIN);
+        self.node_room_bytes = (room_bytes / REPLY_COPIES).max(NODE_ROOM_BYTES_MIN);
+        self.share_room(self.lanes);
+    }
+
+    /// Divides the node's room among so many lanes with connections.
+    #[inline]
+    pub fn share_room(&mut self, lanes: usize) {
+        self.lanes = lanes.max(1);
+        self.room_bytes = (self.node_room_bytes / self.lanes).max(ROOM_BYTES_MIN);
     }
 
     /// Requests stop counting at their second tick, so that blocked commands and failed nodes lower no allowance for long.
-    pub fn tick(&mut self, lanes_with_connections: usize) {
+    pub fn tick(&mut self) {
         self.settled = self.settled.max(std::mem::replace(&mut self.sent_at_last_tick, self.sent));
-        self.lanes = lanes_with_connections.max(1);
     }
 
     #[inline]
@@ -146,8 +154,7 @@ mod tests {
     #[test]
     fn one_pipeline_fits_into_the_room_of_its_lane() {
         let mut allowances = Allowances::default();
-        allowances.tick(16);
-        allowances.end_turn(0, 0);
+        allowances.share_room(16);
         let depths = allowances.depths(1, false);
         let fits = |ahead: &usize| UNASKED_BYTES_MAX / usize::from(depths.behind(*ahead)) > 4096;
         assert_eq!((0..1000).filter(fits).count(), ROOM_BYTES_MIN / 4096);
@@ -159,7 +166,7 @@ mod tests {
         let mut allowances = Allowances::default();
         allowances.end_turn(1000, 0);
         assert!(allowances.is_crowded_for(1000));
-        (0..2).for_each(|_| allowances.tick(1));
+        (0..2).for_each(|_| allowances.tick());
         assert!(!allowances.is_crowded_for(1 << 20));
     }
 }
