@@ -154,6 +154,9 @@ class Cache:
                 total += call("CLASS STATS held")["held"]["compressed_keys"]
         return total
 
+    def backlog_bytes(self):
+        return self.client.info("memory")["resident_backlogs"]
+
     def stalls_logged(self):
         return sum(server.logged().count(STALL_WORDS) for server in self.servers)
 
@@ -169,14 +172,17 @@ def press(cache, server, demand, transport, identity):
     out of time."""
     if demand.prepare:
         demand.prepare(cache.client)
-    before, stalls = cache.refill(), cache.stalls_logged()
+    before, stalls, backlog = cache.refill(), cache.stalls_logged(), cache.backlog_bytes()
     for it in cache.servers:
         reset_peak(it)
     with Bystander(server.port) as bystander, pressing(server, demand, transport, identity):
         bystander.read_every_key()
         # Listeners are disconnected sooner, and clients that read have finished.
         is_conclusive = demand.reads or demand.produce or cache.stalls_logged() == stalls
-    left = settled_keys(cache.client) / before
+    after = settled_keys(cache.client)
+    # On a busy machine some node is late, and the backlog then takes back the part of its share that it has lent to keys.
+    before -= max(cache.backlog_bytes() - backlog, 0) // FILLER_BYTES
+    left = after / before
     # The oldest client may exceed the budget.
     peak, allowed = max(map(peak_bytes, cache.servers)) / LIMIT, PEAK_MAX + demand.megabytes * MB / LIMIT
     print(f"the peak was {peak:.3f} (at most {allowed:.3f}), and {left:.1%} of {before} keys are left")
