@@ -143,7 +143,7 @@ impl ClientMemory {
         connection.is_memory_constrained = self.is_over() || self.must_wait(connection);
         connection.is_budget_tight = self.budget.is_tight() && !self.has_overdraft(connection.id);
         connection.is_crowded_out = self.allowances.is_crowded_for(connection.reply_bytes);
-        connection.pipeline_bytes = self.allowances.pipeline_bytes();
+        connection.pipeline_bytes = self.allowances.pipeline_bytes(self.is_spent());
     }
 
     /// Removes a closed connection from the totals.

@@ -85,10 +85,10 @@ impl Allowances {
     }
 
     /// Returns the bytes of replies that one connection may await. With many lanes, each may have less room than
-    /// `UNASKED_BYTES_MAX`.
+    /// `UNASKED_BYTES_MAX`. Connections that hold little do not wait for a spent budget, so they get the least room then.
     #[inline]
-    pub fn pipeline_bytes(&self) -> usize {
-        self.room_bytes.min(UNASKED_BYTES_MAX)
+    pub fn pipeline_bytes(&self, is_budget_spent: bool) -> usize {
+        if is_budget_spent { ROOM_BYTES_MIN } else { self.room_bytes.min(UNASKED_BYTES_MAX) }
     }
 
     /// Whether replies of this length would soon exceed the allowance. Their connection then awaits one at a time, which
@@ -110,7 +110,8 @@ impl Allowances {
         let of_lane =
             (self.awaited() + requests).saturating_mul(UNASKED_BYTES_MAX) / self.room_bytes;
         let least = of_lane.max(if is_budget_spent { SHORT_DEPTH } else { 1 });
-        Depths { least, requests, step: requests * (UNASKED_BYTES_MAX / self.pipeline_bytes()) }
+        let step = requests * (UNASKED_BYTES_MAX / self.pipeline_bytes(is_budget_spent));
+        Depths { least, requests, step }
     }
 }
 
@@ -154,11 +155,14 @@ mod tests {
     #[test]
     fn one_pipeline_fits_into_the_room_of_its_lane() {
         let mut allowances = Allowances::default();
-        allowances.share_room(16);
-        let depths = allowances.depths(1, false);
-        let fits = |ahead: &usize| UNASKED_BYTES_MAX / usize::from(depths.behind(*ahead)) > 4096;
-        assert_eq!((0..1000).filter(fits).count(), ROOM_BYTES_MIN / 4096);
-        assert_eq!(allowances.pipeline_bytes(), ROOM_BYTES_MIN);
+        for (lanes, is_spent, kilobytes) in [(1, false, 512), (16, false, 64), (1, true, 64)] {
+            allowances.share_room(lanes);
+            let depths = allowances.depths(1, is_spent);
+            let fits =
+                |ahead: &usize| UNASKED_BYTES_MAX / usize::from(depths.behind(*ahead)) > 8192;
+            assert_eq!((0..1000).filter(fits).count(), kilobytes / 8, "{lanes} {is_spent}");
+            assert_eq!(allowances.pipeline_bytes(is_spent), kilobytes << 10);
+        }
     }
 
     #[test]
