@@ -5,9 +5,10 @@
 const PART_MAX: usize = 8;
 /// The next burst may be larger than the last by this part of it.
 const GROWTH_PART: usize = 4;
-/// That growth is at most this part of the limit, or these bytes if they are more. A larger burst has reached the limits of
-/// its buffers, so keys would be evicted for room that nothing uses.
+/// The expected growth is at most this part of the limit. A large burst has reached the limits of its buffers, so more room
+/// would cost keys and stay unused.
 const GROWTH_PART_MAX: usize = 32;
+/// Under a small limit, the expected growth may still reach this many bytes.
 const GROWTH_BYTES_FLOOR: usize = 6 << 20;
 /// Without further bursts, that much is given back to the keys in this time.
 const DECAY_MS: usize = 8000;

@@ -1,6 +1,7 @@
 //! Writes messages to this lane's subscribers. A message is encoded once for each protocol version and copied to every
 //! subscriber. Consecutive messages to one channel form a *run* and are copied together. A message with many
-//! subscribers is written in slices, and later messages wait behind it to preserve the order.
+//! subscribers is written in slices, and later messages wait behind it to preserve the order. While memory is tight, all
+//! messages are written in slices.
 
 use std::sync::Arc;
 

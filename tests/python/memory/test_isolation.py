@@ -180,7 +180,7 @@ def press(cache, server, demand, transport, identity):
         # Listeners are disconnected sooner, and clients that read have finished.
         is_conclusive = demand.reads or demand.produce or cache.stalls_logged() == stalls
     after = settled_keys(cache.client)
-    # On a busy machine some node is late, and the backlog then takes back the part of its share that it has lent to keys.
+    # The backlog grows while a replica is late, as one is on a busy machine. The keys that this evicts do not count.
     before -= max(cache.backlog_bytes() - backlog, 0) // FILLER_BYTES
     left = after / before
     # The oldest client may exceed the budget.

@@ -29,6 +29,7 @@ pub struct Allowances {
     settled: u64,
     sent_at_last_tick: u64,
     node_room_bytes: usize,
+    /// This lane's share of `node_room_bytes`.
     room_bytes: usize,
     /// The lanes of the node that have connections, and share the room.
     lanes: usize,
@@ -84,8 +85,8 @@ impl Allowances {
         self.sent.saturating_sub(self.settled) as usize
     }
 
-    /// Returns the bytes of replies that one connection may await. With many lanes, each may have less room than
-    /// `UNASKED_BYTES_MAX`. Connections that hold little do not wait for a spent budget, so they get the least room then.
+    /// Returns the bytes of replies that one connection may await, which must fit into the lane's room. While the budget is
+    /// spent it returns the minimum, because connections that hold little do not wait for the budget.
     #[inline]
     pub fn pipeline_bytes(&self, is_budget_spent: bool) -> usize {
         if is_budget_spent { ROOM_BYTES_MIN } else { self.room_bytes.min(UNASKED_BYTES_MAX) }
