@@ -404,3 +404,20 @@ def test_a_burst_of_messages_waits_for_subscribers_that_read(tmp_path, identity,
                 assert all(publisher.input.readline().startswith(b":") for _ in range(100))
             assert set(received) == {burst_bytes}
         assert settled_keys(cache.client) >= KEYS_LEFT_MIN * before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lane_count", [1, 4])
+def test_long_commands_pass_a_subscriber_that_does_not_read(tmp_path, identity, lane_count):
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=lane_count)
+        cache.refill()
+        subscriber = stack.enter_context(Resp(cache.servers[0].port))
+        subscriber.ask(Resp.subscribe)
+        longer_than_budget = bytes(4 * MB)
+        for _ in range(6):
+            cache.client.publish("news", longer_than_budget)
+            time.sleep(0.2)
+        assert cache.client.set("bystander", longer_than_budget)
+        # Otherwise these commands have waited until the subscriber was disconnected.
+        assert not cache.stalls_logged()

@@ -493,8 +493,13 @@ impl Connection {
     #[inline]
     pub fn lags_behind_pushes(&self) -> bool {
         self.budgeted_bytes > 0
-            && self.pushed_bytes > SHORT_BYTES
+            && self.has_long_pushes()
             && self.pending_send.send_state == SendState::Waiting
+    }
+
+    /// Whether the pushes in the output are enough to count in the client budget.
+    pub fn has_long_pushes(&self) -> bool {
+        self.pushed_bytes > SHORT_BYTES
     }
 
     /// Whether the confirmations so far leave the client with a subscription.

@@ -109,8 +109,13 @@ pub fn tick(state: &mut LaneState) {
         let Some(id) = client_memory.overdraft(which) else { continue };
         let Some(connection) = connections.get(id) else { continue };
         if client_memory.budget().is_awaited() && connection.stalled_ms(now) >= SPARE_AFTER_MS {
-            let came_ms = connection.waits_since_ms.unwrap_or(now);
-            client_memory.budget().note_stalled_overdraft(now.min(came_ms + SPARE_AFTER_MS));
+            // A listener takes the overdraft without waiting for it, so its stall says nothing about those that wait.
+            let after_ms = if connection.has_long_pushes() {
+                0
+            } else {
+                now.min(connection.waits_since_ms.unwrap_or(now) + SPARE_AFTER_MS)
+            };
+            client_memory.budget().note_stalled_overdraft(after_ms);
         }
         if client_memory.is_overdraft_used_up(id)
             && connection.pending_send.send_state == SendState::Waiting
@@ -184,7 +189,7 @@ fn review_overdraft(state: &mut LaneState, which: Which) {
 }
 
 /// Gives the spare overdraft to a connection that will probably soon return it: one that waits for a single modest reply,
-/// or that has come later than one which has stalled with the main overdraft.
+/// or that has not come together with one which has stalled with the main overdraft.
 fn admit_to_spare(state: &mut LaneState) {
     let LaneClients { connections, client_memory, parked, resume, offers, .. } = &mut state.clients;
     let Some(after_ms) = client_memory.budget().spare_is_for() else { return };
