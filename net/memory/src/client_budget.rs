@@ -31,6 +31,8 @@ const RESERVE_PART: usize = 16;
 const BUDGET_BYTES_MIN: usize = 2 << 20;
 /// The budget is tight when clients use more than one part in this many.
 const TIGHT_PART: usize = 4;
+/// Pushes may grow within the overdraft by this many times the limit of a full node.
+const OVERDRAWN_PUSHES_TIMES: usize = 3;
 /// The most that `room_in_flight` returns.
 const IN_FLIGHT_BYTES_MAX: usize = 128 << 20;
 
@@ -144,6 +146,11 @@ impl ClientBudget {
     pub fn room_in_flight(&self) -> usize {
         let floor = self.floor.load(Ordering::Relaxed).min(IN_FLIGHT_BYTES_MAX);
         self.limit().saturating_sub(self.used()).min(floor)
+    }
+
+    /// Returns the bytes by which the unread pushes of a connection may grow while it has the overdraft.
+    pub fn overdrawn_pushes_max(&self) -> usize {
+        self.floor.load(Ordering::Relaxed).saturating_mul(OVERDRAWN_PUSHES_TIMES)
     }
 
     /// Whether a client of some lane waits for memory.

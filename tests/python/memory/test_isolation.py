@@ -421,3 +421,22 @@ def test_long_commands_pass_a_subscriber_that_does_not_read(tmp_path, identity, 
         assert cache.client.set("bystander", longer_than_budget)
         # Otherwise these commands have waited until the subscriber was disconnected.
         assert not cache.stalls_logged()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("listen", ["SUBSCRIBE news", "MONITOR", "CLIENT TRACKING on BCAST"])
+def test_one_listener_that_does_not_read_displaces_few_keys(tmp_path, identity, listen):
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=4)
+        (server,) = cache.servers
+        before = cache.refill()
+        listener = stack.enter_context(Resp(server.port))
+        listener.socket.sendall(f"HELLO 3\r\n{listen}\r\n".encode())
+        long_names = [f"{number:01000}" for number in range(100)]
+        # This sends each kind of listener more than 50 MB.
+        for _ in range(500):
+            cache.client.mset(dict.fromkeys(long_names, 1))
+            cache.client.publish("news", "".join(long_names))
+            time.sleep(0.01)
+        assert "does not keep up with its messages" in server.logged()
+        assert settled_keys(cache.client) >= KEYS_LEFT_MIN * before

@@ -284,6 +284,13 @@ impl ClientMemory {
         self.overdraft_of(id).is_some_and(|it| it.is_used_up)
     }
 
+    /// Whether a connection's pushes have grown too much since it got the overdraft.
+    pub fn has_outgrown_overdraft(&self, connection: &Connection) -> bool {
+        self.overdraft_of(connection.id).is_some_and(|it| {
+            connection.pushed_bytes.saturating_sub(it.bytes) > self.budget.overdrawn_pushes_max()
+        })
+    }
+
     /// Gives a connection an overdraft, and returns false if another has it.
     pub fn begin_overdraft(&mut self, connection: &mut Connection, which: Which) -> bool {
         let is_taken = !self.has_overdraft(connection.id)

@@ -2,7 +2,8 @@
 //! they read. Messages therefore wait briefly for a subscriber that is reading, and otherwise the listeners whose sockets
 //! are full are disconnected (`docs/decisions/client-budget.md`).
 
-use crate::clients::connection::Connection;
+use crate::clients::connection::{Connection, Phase};
+use crate::clients::replies::SendState;
 use crate::lane::state::{LaneClients, LaneState};
 use crate::memory::catch_up::CATCH_UP_MS_MAX;
 use crate::memory::connections::Which;
@@ -11,6 +12,9 @@ use crate::memory::connections::Which;
 const PUSHES_PART: usize = 8;
 /// Nobody waits for a subscriber that has read nothing for this long.
 const UNREAD_MS_MAX: u64 = CATCH_UP_MS_MAX / 2;
+/// The reason that the log gives for a disconnection.
+const LAGS: &str =
+    "it does not keep up with its messages, and clients have used up their part of maxmemory";
 
 /// Runs when a connection of the lane has grown in the budget.
 pub fn restrain(state: &mut LaneState) {
@@ -39,11 +43,23 @@ pub fn restrain(state: &mut LaneState) {
                 .client_memory
                 .begin_overdraft(state.clients.connections.running(id), Which::Main)
         {
-            state.disconnect_for_memory(
-                id,
-                "it does not keep up with its messages, and clients have used up their part of maxmemory",
-            );
+            state.disconnect_for_memory(id, LAGS);
         }
+    }
+}
+
+/// Disconnects the listener with the overdraft before it displaces many keys. Its own output limit may exceed `maxmemory`.
+pub fn restrain_overdraft(state: &mut LaneState) {
+    let LaneClients { connections, client_memory, .. } = &mut state.clients;
+    let Some(id) = client_memory.overdraft(Which::Main) else { return };
+    let now = state.store.now().steady.0;
+    if connections.get(id).is_some_and(|it| {
+        client_memory.has_outgrown_overdraft(it)
+            && it.phase != Phase::Closing
+            && it.pending_send.send_state == SendState::Waiting
+            && !is_reading(it, now)
+    }) {
+        state.disconnect_for_memory(id, LAGS);
     }
 }
 

@@ -150,6 +150,7 @@ fn review(state: &mut LaneState) {
         state.keep_clients_within_bound();
         listeners::restrain(state);
     }
+    listeners::restrain_overdraft(state);
     listeners::review_wait(state);
     for which in [Which::Main, Which::Spare] {
         review_overdraft(state, which);
