@@ -73,6 +73,14 @@ const UNWANTED: u8 = 4;
 /// The bits from this one on count how often the request has fallen back to a replica.
 const ONE_FALLBACK: u8 = 8;
 
+/// Why a request may run although its slot is set aside.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SlotTurn {
+    Due,
+    /// It is a deferred read that has to run before its client has room for the reply.
+    Forced,
+}
+
 /// A command that is sent to another lane, or stored to run later.
 #[derive(Clone, Copy)]
 pub struct Request {
@@ -326,8 +334,8 @@ pub struct Parcel {
     pub is_fetched: bool,
     /// Whether the parcel's single request has waited, and must be checked again before it runs.
     pub has_waited: bool,
-    /// Whether the parcel's single request may run although its slot is set aside for deferred requests.
-    pub has_turn: bool,
+    /// If this is set, the parcel's single request may run although its slot is set aside for deferred requests.
+    pub turn: Option<SlotTurn>,
     /// The total size of the cold values that the transaction's writes have read.
     pub cold_bytes: usize,
     /// If a transaction is split across lanes, an estimate of this lane's part of the replies so far. It counts against
@@ -507,7 +515,7 @@ impl Parcel {
     pub fn clear(&mut self) {
         (self.held_since, self.left_ms, self.required_acks, self.now) = (None, None, None, None);
         (self.cold_bytes, self.earlier_reply_bytes) = (0, 0);
-        (self.has_waited, self.is_fetched, self.has_turn) = (false, false, false);
+        (self.has_waited, self.is_fetched, self.turn) = (false, false, None);
         self.clear_requests();
         self.replies.clear();
         self.answers.clear();

@@ -15,7 +15,7 @@ use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_locks::Waiter;
 use ringlane_message::exec_options::{ExecOptions, Slices};
 use ringlane_message::gather::{Kind, Merger};
-use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo, SlotTurn};
 use ringlane_message::waits::QueueId;
 use ringlane_session::reply::RespReply;
 use ringlane_store::Store;
@@ -219,7 +219,7 @@ fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
         return state.turn_away(from, Work::Request(parcel));
     }
     (parcel.is_fetched, parcel.has_waited) = (true, true);
-    parcel.has_turn = passes_deferred(&state.tasks, &parcel);
+    parcel.turn = passes_deferred(&state.tasks, &parcel).then_some(SlotTurn::Due);
     state.run_parcel(from, parcel);
 }
 

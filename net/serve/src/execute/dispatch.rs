@@ -16,7 +16,7 @@ use ringlane_locks::Waiter;
 use ringlane_message::exec_options::{ExecOptions, Mark, Outcome, Slices};
 use ringlane_message::gather::{Broadcast, Gather, Kind, Recipient};
 use ringlane_message::lane_message::LaneMessage;
-use ringlane_message::parcel::{Parcel, Request, ReturnTo, client_id};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo, SlotTurn, client_id};
 use ringlane_message::scan;
 use ringlane_resp::ProtocolError;
 use ringlane_session::relayed_session::restore_sender;
@@ -906,7 +906,7 @@ fn run_or_defer(
     let candidate = Candidate::of(request, args);
     if state.tasks.locks.any()
         && !holds
-        && !parcel.has_turn
+        && parcel.turn.is_none()
         && candidate.needs_locked_slot(&state.tasks)
     {
         state.park_copy(from, request, args);
@@ -932,6 +932,10 @@ fn run_or_defer(
         visit.depth = request.depth;
     }
     if state.run_visit(visit, request, replies, ticks) != Outcome::Offload {
+        // One write can force many reads, and their replies pile up while the clients' lane is busy.
+        if parcel.turn == Some(SlotTurn::Forced) {
+            state.clients.client_memory.budget().equal_outputs().share(replies);
+        }
         answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
         if request.is_unwanted() {
             owner::drop_reply(request, replies, answers);

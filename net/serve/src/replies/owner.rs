@@ -11,7 +11,7 @@ use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use ringlane_locks::{Stamp, Waiter};
 use ringlane_message::exec_options::Slices;
 use ringlane_message::lane_message::{LaneMessage, Offer};
-use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo, SlotTurn};
 use ringlane_session::reply::RespReply;
 use ringlane_store::{Reads, Store};
 
@@ -282,7 +282,10 @@ fn run(state: &mut LaneState, entry: Entry, has_turn: bool) {
         parcel.clear_requests();
         return state.deliver(from, parcel);
     }
-    parcel.has_turn = has_turn;
+    let is_forced = stage == Stage::Offered
+        && is_repeatable(spec)
+        && matches!(return_to, ReturnTo::Place { .. });
+    parcel.turn = has_turn.then_some(if is_forced { SlotTurn::Forced } else { SlotTurn::Due });
     state.exchange.command_time.advance(state.store.now().steady);
     let resumed = state.tasks.locks.resume_with(Waiter::Request(from, parcel), stamp);
     state.resume_waiter(resumed);

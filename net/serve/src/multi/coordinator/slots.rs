@@ -297,7 +297,7 @@ impl LaneState {
     /// Runs a request, or queues it if one of its slots is locked or reserved.
     pub fn park_or_run(&mut self, mut waiter: Waiter) {
         if self.tasks.locks.any()
-            && !matches!(&waiter, Waiter::Request(_, parcel) if parcel.has_turn)
+            && !matches!(&waiter, Waiter::Request(_, parcel) if parcel.turn.is_some())
             && let slots = slots_of(self, &waiter)
             && slots.iter().any(|slot| self.tasks.locks.is_closed(*slot))
         {
