@@ -1,6 +1,6 @@
 # docker build -f packaging/Dockerfile --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) -t ringlane .
 # Add `--target redis` for the image that replaces Redis's.
-FROM docker.io/library/rust:1-slim-bookworm AS build
+FROM docker.io/library/rust:1.100-slim-bookworm AS build
 # Building liburing needs git and make, and the licence notices need Python. The image gets its root certificates from this stage.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates git make python3
 WORKDIR /source

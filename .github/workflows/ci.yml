@@ -16,7 +16,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
-  RUSTUP_TOOLCHAIN: '1.88'
+  RUSTUP_TOOLCHAIN: '1.100'
 
 jobs:
   test:

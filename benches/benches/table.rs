@@ -45,7 +45,7 @@ fn existing(criterion: &mut Criterion) {
         group.throughput(Throughput::Elements(BATCH as u64));
         let mut store = filled(&keys(count));
         let order = shuffled_keys(count);
-        let mut batches = order.chunks_exact(BATCH).cycle();
+        let mut batches = order.as_chunks::<BATCH>().0.iter().cycle();
         let mut next = || batches.next().expect("a cycle does not end");
         for (name, access) in [("get", Access::Unstaged), ("get_staged", Access::Staged)] {
             group.bench_function(name, |bencher| {

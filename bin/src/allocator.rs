@@ -43,7 +43,7 @@ pub fn introduce() {
     ringlane_store::set_size_class(size_class);
     ringlane_store::set_defrag(DefragHooks { is_sparse, bypass_cache });
     ringlane_serve::set_allocator(Allocator {
-        name: "jemalloc-5.3.1",
+        name: "jemalloc-5.4.0",
         usage,
         purge,
         flush_thread_cache,

@@ -529,7 +529,7 @@ mod tests {
     use super::*;
 
     fn written(Given { path, input, settings, .. }: &Given) -> String {
-        let mut path = path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let mut path = path.as_ref().map_or_default(|path| path.display().to_string());
         path.push_str(if *input { "-" } else { "" });
         let words: Vec<String> =
             settings.iter().map(|(name, value)| format!("{name}={value}")).collect();

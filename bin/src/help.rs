@@ -11,8 +11,7 @@ const EDITS_MAX: usize = 2;
 
 /// The short help, which fits a terminal of 24 rows and 80 columns.
 pub fn summary(program: &Command) -> String {
-    let about =
-        |command: &Command| command.get_about().map(ToString::to_string).unwrap_or_default();
+    let about = |command: &Command| command.get_about().map_or_default(ToString::to_string);
     let rows: Vec<[String; 2]> =
         program.get_subcommands().map(|it| [format!("  {}", it.get_name()), about(it)]).collect();
     let (title, commands) = (about(program), aligned(&rows, usize::MAX));

@@ -95,7 +95,7 @@ pub fn describe(endpoint: &Endpoint, error: &Error) -> String {
     } else {
         tls_hint(error)
     };
-    format!("{endpoint}: {error}{}", hint.map(|hint| format!("; {hint}")).unwrap_or_default())
+    format!("{endpoint}: {error}{}", hint.map_or_default(|hint| format!("; {hint}")))
 }
 
 pub fn tls_hint(error: &Error) -> Option<&'static str> {

@@ -346,9 +346,8 @@ impl Server {
     fn ask_version(&self) -> String {
         let output =
             Command::new(&self.setup.binary).arg("--version").stdin(Stdio::null()).output();
-        let text = output
-            .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
-            .unwrap_or_default();
+        let text =
+            output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned());
         text.split_whitespace()
             .map(|word| word.trim_start_matches("v=").trim_start_matches('v'))
             .find(|word| word.starts_with(|first: char| first.is_ascii_digit()))

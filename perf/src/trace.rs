@@ -87,8 +87,7 @@ pub struct Trace {
 impl Trace {
     /// Reads a file, compressed (`.zst`) or plain.
     pub fn open(path: &Path) -> Result<Self> {
-        let name =
-            path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        let name = path.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
         let name = name.split('.').next().unwrap_or_default().to_owned();
         let file = BufReader::new(File::open(path).with_context(|| path.display().to_string())?);
         let (requests, keys) = if path.extension().is_some_and(|extension| extension == "zst") {

@@ -97,21 +97,20 @@ stage_hosts() {
     return $code
 }
 
-has_arm() { [ "$(uname -m)" = x86_64 ] && [ -n "$(debian_source)" ] && command -v micromamba >/dev/null; }
+has_arm() { [ "$(uname -m)" = x86_64 ] && [ -n "$(debian_source)" ] && command -v rustup >/dev/null; }
 
-# Builds with the oldest Rust that we support, and with the linker of scripts/package. Only the engine is optimised.
+# Builds with the linker of scripts/package. Only the engine is optimised.
 stage_arm_build() {
     has_arm || return 0
-    local version crate settings=(debug=false incremental=false)
+    local crate settings=(debug=false incremental=false)
     for crate in ringlane-{base,values,entries,store,command} mlua-sys; do settings+=("package.$crate.opt-level=1"); done
-    version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-    conda_environment "rust=$version" "rust-std-$arm=$version" && install_zig && mkdir -p "$target/arm" || return 1
-    PATH=$tools/conda/rust-$version/bin:$PATH CARGO_TARGET_DIR=$target/arm test_programs zigbuild --target "$arm.2.28" \
+    rustup target add "$arm" && install_zig && mkdir -p "$target/arm" || return 1
+    CARGO_TARGET_DIR=$target/arm test_programs zigbuild --target "$arm.2.28" \
         --package=ringlane{,-command,-script} --bins --tests --keep-going "${settings[@]/#/--config=profile.dev.}" >"$target/arm/programs"
 }
 
 stage_arm() {
-    has_arm || { unavailable "the build for Arm needs Debian for x86-64, and micromamba, which fetches its compiler" && return; }
+    has_arm || { unavailable "the build for Arm needs Debian for x86-64, and rustup, which fetches its standard library" && return; }
     install_qemu || return 1
     RINGLANE_BINARY=$target/arm/$arm/debug/ringlane scripts/package aarch64 && with_hosts test_arm.py
 }

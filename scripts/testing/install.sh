@@ -186,7 +186,7 @@ install_redis_py_suite() {
     local version
     version=$(sed -n 's/^redis\[hiredis\]==//p' tests/python/requirements.txt)
     export REDIS_PY_SUITE=$tools/redis-py-$version
-    from_pypi "redis-py-$version" "redis==$version" pytest==8.3.5 pytest-asyncio==1.1.0 redis-entraid==1.2.1 || return 1
+    from_pypi "redis-py-$version" "redis==$version" pytest==9.2.0 pytest-asyncio==1.5.0 redis-entraid==1.2.2 || return 1
     [ -d "$REDIS_PY_SUITE/source" ] || (
         cd "$REDIS_PY_SUITE" && bin/pip download --quiet --no-deps --no-binary redis "redis==$version" &&
             tar -xf "redis-$version.tar.gz" && mv "redis-$version" source
@@ -210,8 +210,6 @@ install_cargo_deny() {
 has_python() { python3 -c 'import ensurepip, sys, venv; assert sys.version_info >= (3, 11)' 2>/dev/null; }
 
 has_nextest() { cargo nextest --version >/dev/null 2>&1; }
-
-has_nightly() { command -v rustup >/dev/null && rustup run nightly rustc --version >/dev/null 2>&1; }
 
 # Prints the peers that are not on the PATH, or are too old.
 missing_peers() {

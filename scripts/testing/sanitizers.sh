@@ -1,9 +1,12 @@
 # Sourced by scripts/test: the long stages that build the code with instrumentation.
+# The options for sanitizers are unstable. RUSTC_BOOTSTRAP allows them in the compiler that builds the server.
 
 fuzz_seconds=${TEST_FUZZ_SECONDS:-$((30 * soak))}
 
 # Full optimisation would take longer than the fuzzing, except in a soak.
-cargo_fuzz() { CARGO_TARGET_DIR=$target/fuzz CARGO_PROFILE_RELEASE_OPT_LEVEL=$((soak > 1 ? 3 : 1)) cargo +nightly fuzz "$@"; }
+cargo_fuzz() {
+    RUSTC_BOOTSTRAP=1 CARGO_TARGET_DIR=$target/fuzz CARGO_PROFILE_RELEASE_OPT_LEVEL=$((soak > 1 ? 3 : 1)) cargo fuzz "$@"
+}
 
 # Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.
 fuzz_one() {
@@ -21,7 +24,6 @@ fuzz_one() {
 }
 
 stage_fuzz_build() {
-    has_nightly || return 0
     # libFuzzer is written in C++.
     need c++:g++
     command -v cargo-fuzz >/dev/null || cargo install --quiet --locked --debug cargo-fuzz --root "$tools" || return 1
@@ -30,7 +32,6 @@ stage_fuzz_build() {
 
 # Coverage-guided fuzzing of every target, one on each core.
 stage_fuzz() {
-    has_nightly || { unavailable "cargo-fuzz needs a nightly toolchain (rustup toolchain install nightly)" && return; }
     export target soak logs fuzz_seconds
     export -f cargo_fuzz fuzz_one pass
     cargo_fuzz list | xargs --max-procs "$(nproc)" --max-args 1 bash -c 'fuzz_one "$0"'
@@ -42,35 +43,13 @@ stage_loom() {
         cargo test --locked --release --manifest-path net/message/loom/Cargo.toml
 }
 
-stage_asan() {
-    if has_nightly; then
-        sanitizer_tests
-    else
-        unavailable "AddressSanitizer needs a nightly toolchain (rustup toolchain install nightly); valgrind ran instead"
-        need valgrind:valgrind
-        valgrind_tests
-    fi
-}
-
 # The crates that have unsafe code and no ring, built with AddressSanitizer.
-sanitizer_tests() {
-    export RUSTFLAGS=-Zsanitizer=address ASAN_OPTIONS=detect_leaks=1 CARGO_TARGET_DIR=$target/asan
-    local cargo_test=(cargo +nightly test --locked --no-fail-fast --target "$(rustc -vV | sed -n 's/^host: //p')")
+stage_asan() {
+    export RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=address ASAN_OPTIONS=detect_leaks=1 CARGO_TARGET_DIR=$target/asan
+    local cargo_test=(cargo test --locked --no-fail-fast --target "$(rustc -vV | sed -n 's/^host: //p')")
     "${cargo_test[@]}" --profile "$profile" -p ringlane-values -p ringlane-entries -p ringlane-cold -p ringlane-compression \
         -p ringlane-caching -p ringlane-regions -p ringlane-store -p ringlane-resp --lib &&
         # These run the interpreter over a store, including Lua errors that jump over our frames.
         "${cargo_test[@]}" --profile "$profile" -p ringlane-script --features sanitizer --tests &&
         "${cargo_test[@]}" --manifest-path net/message/loom/Cargo.toml
-}
-
-# Their unit tests under valgrind, which is slower, so the property tests try fewer cases.
-valgrind_tests() {
-    local binary binaries
-    binaries=$(cargo test --locked "${workspace[@]}" --tests --profile "$profile" --no-run --message-format=json |
-        sed -nE '/"name":"ringlane_(values|entries|caching|cold|compression|regions|store|resp|script)".*"test":true/s/.*"executable":"([^"]+)".*/\1/p')
-    [ -n "$binaries" ] || fail "error: no test binaries were found"
-    for binary in $binaries; do
-        PROPTEST_CASES=4 valgrind --quiet --error-exitcode=9 --leak-check=full \
-            --errors-for-leak-kinds=definite --show-leak-kinds=definite "$binary" --test-threads=1 || return 1
-    done
 }

@@ -185,7 +185,7 @@ impl Session {
 
 /// The first word in lower case.
 fn name_of(words: &[Vec<u8>]) -> Vec<u8> {
-    words.first().map(|word| word.to_ascii_lowercase()).unwrap_or_default()
+    words.first().map_or_default(|word| word.to_ascii_lowercase())
 }
 
 fn is_about_subscriptions(name: &[u8]) -> bool {

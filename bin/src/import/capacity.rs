@@ -78,7 +78,7 @@ fn compresses(server: &mut Connection) -> bool {
     };
     classes.into_iter().flat_map(elements).any(|class| {
         let words: Vec<Vec<u8>> = class.into_iter().flat_map(bytes).collect();
-        words.chunks_exact(2).any(|pair| pair[0] == b"compression" && pair[1] == b"yes")
+        words.as_chunks().0.iter().any(|[name, value]| name == b"compression" && value == b"yes")
     })
 }
 

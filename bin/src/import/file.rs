@@ -252,7 +252,7 @@ impl<'a> Transfer<'a> {
         let kept = target.kept();
         let summary = Tally::new(keys.saturating_sub(kept), kept, stripped).counts();
         complete.map_err(|omission| format!("{summary}; {omission}"))?;
-        let skipped = target.skipped().summary().map(|it| format!("; {it}")).unwrap_or_default();
+        let skipped = target.skipped().summary().map_or_default(|it| format!("; {it}"));
         Ok(format!("{summary}{skipped}\n"))
     }
 

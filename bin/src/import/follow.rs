@@ -269,7 +269,7 @@ fn follow(
                 .ok_or_else(|| format!("interrupted before the copy from {node} was complete"))?;
             let warning =
                 last_reason.map_or("", |_| "; the link was down, so later writes are missing");
-            let skipped = skipped.summary().map(|it| format!("; {it}")).unwrap_or_default();
+            let skipped = skipped.summary().map_or_default(|it| format!("; {it}"));
             let line = format!("stopped following {node} at offset {offset}{warning}{skipped}\n");
             return Ok((line, follower));
         }

@@ -271,7 +271,7 @@ fn parse_manifest(text: &[u8]) -> Result<Vec<String>, String> {
         }
         let words = ringlane_settings::words(line).unwrap_or_default();
         let field = |name: &str| {
-            words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str())
+            words.as_chunks().0.iter().find(|[it, _]| it == name).map(|[_, value]| value.as_str())
         };
         let name = field("file").filter(|name| !name.contains('/'));
         match (name, field("seq").and_then(|it| it.parse::<u64>().ok()), field("type")) {

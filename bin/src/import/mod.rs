@@ -232,7 +232,7 @@ fn run_id(server: &mut Connection) -> Option<String> {
 fn describe(url: &str, error: &Error) -> String {
     let hint = match error {
         Error::Io(_) if error.tls_cause().is_some() => {
-            &tls_hint(error).map(|hint| format!(" ({hint})")).unwrap_or_default()
+            &tls_hint(error).map_or_default(|hint| format!(" ({hint})"))
         }
         Error::Io(cause)
             if url.starts_with("redis:")

@@ -308,7 +308,8 @@ impl Target {
         let classes = self.try_call(&[b"CLASS", b"LIST"])?.ok().and_then(|it| elements(it).ok());
         Ok(classes.into_iter().flatten().find_map(|class| {
             let words: Vec<Vec<u8>> = elements(class).ok()?.into_iter().flat_map(bytes).collect();
-            let field = |name: &[u8]| Some(&words.chunks_exact(2).find(|it| it[0] == name)?[1]);
+            let field =
+                |name: &[u8]| Some(&words.as_chunks::<2>().0.iter().find(|it| it[0] == name)?[1]);
             field(b"write").and(field(b"name")).map(|name| shown(name))
         }))
     }

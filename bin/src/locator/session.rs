@@ -156,7 +156,7 @@ impl Session<'_> {
 
     pub fn config(&mut self) -> Result<Config, String> {
         let words = self.call("CONFIG", &[b"GET", b"*"], texts)?;
-        Ok(words.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+        Ok(words.as_chunks().0.iter().map(|[name, value]| (name.clone(), value.clone())).collect())
     }
 
     /// Returns the lines of ACL LIST.

@@ -168,7 +168,7 @@ impl<'a> Session<'a> {
                 out.error(b"ERR unknown subcommand: change settings at a node's main port");
             }
             Verb::Ping if is_subscriber => {
-                push(&[b"pong", args.first().map(Vec::as_slice).unwrap_or_default()], out);
+                push(&[b"pong", args.first().map_or_default(Vec::as_slice)], out);
             }
             Verb::Ping if args.is_empty() => out.simple("PONG"),
             Verb::Ping | Verb::Echo => out.bulk(&args[0]),

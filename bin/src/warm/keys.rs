@@ -105,7 +105,7 @@ mod tests {
             );
         }
         assert_eq!(read(b"\xE9").unwrap(), [b"\xE9"]);
-        assert!(read(b"").unwrap().is_empty());
+        assert_eq!(read(b"").unwrap().len(), 0);
     }
 
     #[test]

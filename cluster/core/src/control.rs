@@ -300,7 +300,7 @@ impl Control {
 
     /// The slow nodes that should have no primaries, while this node is the Raft leader.
     pub fn relieved_nodes(&self) -> BTreeSet<NodeId> {
-        self.leadership.as_ref().map(|it| it.relieved(&self.table)).unwrap_or_default()
+        self.leadership.as_ref().map_or_default(|it| it.relieved(&self.table))
     }
 
     /// Makes the next `ControlInput::Lanes` renew the lease, even if that is early.

@@ -438,7 +438,7 @@ mod tests {
         assert!(!grants.has_lease(NODE) && grants.dead_ms(NODE) == Some(0));
         // A node that has not applied the entry of its last lease gets no new one.
         let round = grants.asked(NODE, question).unwrap();
-        assert!(grants.confirmed(round, Some(LogIndex(9))).0.is_empty());
+        assert_eq!(grants.confirmed(round, Some(LogIndex(9))).0, []);
     }
 
     /// Asks for a lease in a round of its own. Returns the entry that the lease names.

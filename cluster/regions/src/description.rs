@@ -77,7 +77,7 @@ fn is_shared(class: &Class, classes: &Classes) -> bool {
 
 impl SharedClass {
     fn of(class: &Class) -> Self {
-        let home = class.home.as_ref().map(|home| format!(" home {home}")).unwrap_or_default();
+        let home = class.home.as_ref().map_or_default(|home| format!(" home {home}"));
         let policy = format!("regions {}{home}", class.regions.name());
         Self { name: class.name().to_owned(), prefix: class.prefix().to_owned(), policy }
     }

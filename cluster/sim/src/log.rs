@@ -137,7 +137,7 @@ impl Log {
         }
         let mut log_outputs = LogOutputs::default();
         let speaks = self.leader.filter(|leader| hears(*leader, *leader) && !is_silent);
-        let group = speaks.map(|leader| self.heard_by(leader, hears)).unwrap_or_default();
+        let group = speaks.map_or_default(|leader| self.heard_by(leader, hears));
         if let Some(leader) = speaks.filter(|_| self.is_majority(&group)) {
             for (_, entry) in self.proposed.extract_if(.., |(by, _)| *by == leader) {
                 self.disks.entry(leader).or_default().push((self.term, Some(entry)));

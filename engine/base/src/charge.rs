@@ -26,7 +26,7 @@ impl Charge {
     /// for ever.
     pub fn try_add(&mut self, bytes: usize, bytes_max: usize) -> bool {
         let add = |held: usize| Some(held + bytes).filter(|sum| held == 0 || *sum <= bytes_max);
-        let fits = self.total.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
+        let fits = self.total.try_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok();
         self.bytes += if fits { bytes } else { 0 };
         fits
     }

@@ -183,7 +183,7 @@ impl Leases {
     /// Returns and forgets what has been noted of a tag that is being invalidated.
     pub fn take_absent_tag(&mut self, tag: &[u8]) -> Absences {
         let known = self.absent_tags.get_mut(member_hash(tag) as usize % ABSENT_TAGS);
-        known.map(std::mem::take).unwrap_or_default()
+        known.map_or_default(std::mem::take)
     }
 
     pub fn has_run_out(&self, now: Millis) -> bool {

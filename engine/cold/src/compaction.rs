@@ -94,7 +94,7 @@ impl Compactor {
 
     /// Begins to empty an extent, if one is worth it.
     pub fn begin(&mut self, extents: &mut Extents, writer: &Writer, may_evict: bool) {
-        let unwritten: SmallVec<[usize; BUFFERS_MAX]> =
+        let unwritten: SmallVec<usize, BUFFERS_MAX> =
             writer.offsets().map(|it| extents.index_of(it)).collect();
         let choice = self.choose(extents, &unwritten, may_evict && self.has_writes);
         (self.has_changes, self.has_found_nothing) = (false, choice.is_none());

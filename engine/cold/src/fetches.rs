@@ -20,7 +20,7 @@ const IDLE_CAPACITY: usize = 256;
 pub struct Target {
     pub value: ColdValue,
     physical: u8,
-    key: SmallVec<[u8; 48]>,
+    key: SmallVec<u8, 48>,
 }
 
 impl Target {
@@ -42,7 +42,7 @@ enum State {
 struct Fetch {
     target: Target,
     state: State,
-    tickets: SmallVec<[TicketId; 2]>,
+    tickets: SmallVec<TicketId, 2>,
     has_timed_out: bool,
     is_for_client: bool,
 }
@@ -50,7 +50,7 @@ struct Fetch {
 struct Ticket {
     /// None for a ticket of the store itself, which is not announced when it is fetched.
     purpose: Option<FetchFor>,
-    fetches: SmallVec<[FetchId; 2]>,
+    fetches: SmallVec<FetchId, 2>,
     pending: usize,
 }
 
@@ -91,7 +91,7 @@ impl Fetches {
             self.queue.insert(id);
             self.queued_bytes += record.value_len;
             let target =
-                Target { value, physical: record.physical, key: SmallVec::from_slice(record.key) };
+                Target { value, physical: record.physical, key: SmallVec::from(record.key) };
             Fetch {
                 target,
                 state: State::Pending,
@@ -117,7 +117,7 @@ impl Fetches {
     /// Returns the values that may be promoted, which are those that a client's ticket was the last to hold. A promotion may
     /// spill other values, and a full sync must not record such effects between its parts.
     #[allow(clippy::needless_pass_by_value, reason = "a ticket is released once")]
-    pub fn release(&mut self, ticket: FetchTicket) -> SmallVec<[(Target, Bytes); 1]> {
+    pub fn release(&mut self, ticket: FetchTicket) -> SmallVec<(Target, Bytes), 1> {
         let holder = self.tickets.remove(&ticket.id()).expect("the ticket is of this store");
         self.announced.remove(&ticket.id());
         let mut released = SmallVec::new();

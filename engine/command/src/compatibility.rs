@@ -824,7 +824,7 @@ pub fn page() -> String {
                 None => ("yes", String::new()),
             }
         } else {
-            ("no", note_on(ABSENT, name).map(sentence).unwrap_or_default())
+            ("no", note_on(ABSENT, name).map_or_default(sentence))
         };
         if let Some((_, first)) = long_notes.iter().find(|(earlier, _)| *earlier == note) {
             note = format!("See `{first}`.");

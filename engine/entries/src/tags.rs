@@ -73,7 +73,7 @@ struct Chunk {
 /// The live records of one tag, sorted by shard.
 struct Tag {
     name: Arc<[u8]>,
-    records: SmallVec<[(Shard, RecordId); 2]>,
+    records: SmallVec<(Shard, RecordId), 2>,
 }
 
 impl Tag {

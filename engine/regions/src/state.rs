@@ -105,7 +105,7 @@ impl ShardState {
 
     pub fn sizes(&self) -> Sizes {
         let mut sizes = self.summaries.sizes();
-        sizes += self.records.as_ref().map(|it| it.sizes()).unwrap_or_default();
+        sizes += self.records.as_ref().map_or_default(|it| it.sizes());
         sizes
     }
 }
@@ -283,7 +283,7 @@ impl Regions {
             self.sweep.due.insert(shard);
         }
         let (seed, records) = (self.seed, &mut self.shard_mut(shard).records);
-        let before = records.as_ref().map(|it| it.sizes()).unwrap_or_default();
+        let before = records.as_ref().map_or_default(|it| it.sizes());
         let records = records.get_or_insert_with(|| Box::new(Records::new(seed)));
         let (is_stored, after) = (records.put(state, room), records.sizes());
         self.sizes += after;

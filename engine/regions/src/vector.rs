@@ -11,7 +11,7 @@ pub const INCARNATIONS_MAX: usize = 1024;
 
 /// A stamp for each incarnation. The entries are sorted by incarnation, and none has the stamp 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct VersionVector(SmallVec<[Dot; 3]>);
+pub struct VersionVector(SmallVec<Dot, 3>);
 
 impl VersionVector {
     /// The greatest stamp of this incarnation that the vector covers.

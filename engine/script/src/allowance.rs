@@ -71,7 +71,7 @@ impl Loan {
         };
         let add = |lent: usize| lent.checked_add(more).filter(|sum| *sum <= self.ceiling);
         let is_covered =
-            self.allowance.lent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
+            self.allowance.lent.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
         self.bytes += if is_covered { more } else { 0 };
         is_covered
     }

@@ -289,7 +289,7 @@ impl LaneScripts {
 
     /// Returns the updates for other nodes, in the encoding that `apply_update` reads.
     pub fn take_updates(&mut self) -> Vec<Bytes> {
-        self.updates.as_mut().map(std::mem::take).unwrap_or_default()
+        self.updates.as_mut().map_or_default(std::mem::take)
     }
 
     pub(crate) fn queue_updates(&mut self, new: impl IntoIterator<Item = Bytes>) {

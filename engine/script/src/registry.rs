@@ -34,7 +34,7 @@ impl Sha1Hex {
     pub fn finish(self) -> [u8; 40] {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut hex = [0; 40];
-        for (pair, byte) in hex.chunks_exact_mut(2).zip(self.0.finalize()) {
+        for (pair, byte) in hex.as_chunks_mut::<2>().0.iter_mut().zip(self.0.finalize()) {
             pair[0] = DIGITS[usize::from(byte >> 4)];
             pair[1] = DIGITS[usize::from(byte & 15)];
         }

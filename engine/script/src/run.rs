@@ -29,7 +29,7 @@ use crate::undeclared_keys::{Needs, OnScratch, Permission, SlotAccess, Touched};
 use crate::watch::Clocks;
 
 /// Arguments of a command that a script calls.
-pub type Slices<'a> = SmallVec<[&'a [u8]; 16]>;
+pub type Slices<'a> = SmallVec<&'a [u8], 16>;
 
 /// The kind of store on which a script runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct KeyScope {
     /// The declared keys, if the script runs on a scratch store. If it runs on a lane's store, this is empty and
     /// `slots` has their slots instead. Both lists are sorted.
     pub keys: Vec<Box<[u8]>>,
-    pub slots: SmallVec<[Slot; 8]>,
+    pub slots: SmallVec<Slot, 8>,
     /// Whether the lane owns all slots.
     pub alone: bool,
     /// Whether the script may access any key.

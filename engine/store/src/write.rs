@@ -214,7 +214,7 @@ impl Store {
         expiry: Expiry,
         intent: Intent<'_>,
     ) -> (Option<Due>, Trailer, FollowUp) {
-        let old = found.map(|found| self.entry(found).trailer()).unwrap_or_default();
+        let old = found.map_or_default(|found| self.entry(found).trailer());
         if let (Intent::RateLimit, Some(found)) = (intent, found) {
             regions::retire_dot(self, found);
         }

@@ -12,7 +12,7 @@ use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove};
 
 /// Shorter responses are sent as they are, because compressing them costs more than it saves.
-const COMPRESSED_BYTES_MIN: u16 = 1024;
+const COMPRESSED_BYTES_MIN: u64 = 1024;
 const NEVER_COMPRESSED: &str = "application/octet-stream";
 
 pub fn layer() -> CompressionLayer<impl Predicate> {
@@ -55,5 +55,5 @@ impl Codings {
 
 /// Whether `Accept-Encoding` decides how such a body is sent. Its entity tag and its 304 responses depend on that.
 pub fn applies_to(content_type: &str, length: usize) -> bool {
-    content_type != NEVER_COMPRESSED && length >= usize::from(COMPRESSED_BYTES_MIN)
+    content_type != NEVER_COMPRESSED && length as u64 >= COMPRESSED_BYTES_MIN
 }

@@ -101,7 +101,7 @@ impl Hold {
         let limit = self.memory.live.get().http.memory_bytes_max;
         let add = |held: usize| held.checked_add(more).filter(|held| *held <= limit);
         let numbers = &self.memory.numbers;
-        if numbers.held_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+        if numbers.held_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             numbers.turned_away.fetch_add(1, Ordering::Relaxed);
             let text = "HTTP requests are using all the memory that http-memory-max allows";
             return Err(Problem::busy(text));

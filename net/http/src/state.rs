@@ -99,7 +99,7 @@ impl Place {
         places_max: usize,
     ) -> Option<Self> {
         let more = |taken: usize| (taken < places_max).then_some(taken + 1);
-        if taken(numbers).fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
+        if taken(numbers).try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
             numbers.turned_away.fetch_add(1, Ordering::Relaxed);
             return None;
         }

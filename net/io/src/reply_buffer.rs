@@ -405,7 +405,7 @@ mod tests {
         let whole = shared.whole();
         other.append(&shared, Stretch { from: whole.from.after(0), to: whole.to });
         assert_eq!(flat(&other, 2), b"cdefghijk");
-        assert!(other.bytes.is_empty());
+        assert_eq!(other.bytes, b"");
     }
 
     #[test]

@@ -20,7 +20,7 @@ struct Claimed {
     slot: Slot,
     /// The number of commands that have claimed keys since the slot was last free, including finished ones.
     claimants: u16,
-    keys: SmallVec<[KeyHash; 2]>,
+    keys: SmallVec<KeyHash, 2>,
 }
 
 /// The slots with claims.

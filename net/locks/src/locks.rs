@@ -28,7 +28,7 @@ use crate::held::HeldSlots;
 const LOOK_RELEASES_MAX: Threshold = Threshold::new(256, 3).with_salt(28);
 
 /// The distinct slots of one waiter.
-pub type Slots = SmallVec<[Slot; 8]>;
+pub type Slots = SmallVec<Slot, 8>;
 
 /// A request or command that waits for slots, with the lane that has sent it.
 pub enum Waiter {

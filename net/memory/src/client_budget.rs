@@ -294,7 +294,7 @@ mod tests {
             assert_eq!(budget.admitted_lanes(), [lane]);
             assert!(budget.take_overdraft() && !budget.take_overdraft());
             budget.set_waiting(lane, true);
-            assert!(budget.admitted_lanes().is_empty());
+            assert_eq!(budget.admitted_lanes(), []);
             budget.return_overdraft();
         }
         budget.change(10, 9);

@@ -106,7 +106,7 @@ mod tests {
         })
         .concat();
         assert_eq!(unchanged_ranges(&smaps, 0x2100), [0x1000..0x2000, 0x2000..0x3000]);
-        assert!(unchanged_ranges(&smaps, 0x7100).is_empty());
-        assert!(unchanged_ranges(&smaps, 0x9000).is_empty());
+        assert_eq!(unchanged_ranges(&smaps, 0x7100), []);
+        assert_eq!(unchanged_ranges(&smaps, 0x9000), []);
     }
 }

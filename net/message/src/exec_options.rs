@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 pub const USER_GONE: &str = "NOPERM The user of this command has been deleted";
 
 /// The arguments of one command. Up to eight are stored inline.
-pub type Slices<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Slices<'a> = SmallVec<&'a [u8], 8>;
 
 /// The outcome of running a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 /// The number of subscribers on each lane. Lanes without any are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LaneCounts(SmallVec<[(LaneId, u32); 2]>);
+pub struct LaneCounts(SmallVec<(LaneId, u32), 2>);
 
 impl LaneCounts {
     pub fn change(&mut self, lane: LaneId, is_added: bool) {

@@ -19,7 +19,7 @@ pub struct AllocatorUsage {
 /// The process's allocator, for commands that show or purge its memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Allocator {
-    /// The name for INFO's `mem_allocator`: `jemalloc-5.3.0`.
+    /// The name for INFO's `mem_allocator`: `jemalloc-5.4.0`.
     pub name: &'static str,
     pub usage: fn() -> AllocatorUsage,
     /// Returns free pages to the system; runs on a thread of its own, since it may take long.

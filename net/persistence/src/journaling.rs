@@ -67,7 +67,7 @@ impl Journaling {
         let mut this = Self {
             is_cluster: server.is_cluster(),
             is_binding: chain.is_some(),
-            loaded_files: chain.as_ref().map(|it| LoadedFiles::of(&it.0)).unwrap_or_default(),
+            loaded_files: chain.as_ref().map_or_default(|it| LoadedFiles::of(&it.0)),
             is_stale: chain.is_none() && (journal::exists(place) || place.avoids_unowned()),
             ..Self::default()
         };

@@ -371,7 +371,7 @@ mod tests {
         for payload in ["1", "2"] {
             assert!(delivery.write_soon(&message("a", payload), &to, &mut sink));
         }
-        assert!(sink.is_empty());
+        assert_eq!(sink.len(), 0);
         assert!(delivery.write_soon(&message("b", "3"), &to, &mut sink));
         assert_eq!(sink, ["0: message a 1 message a 2"]);
     }

@@ -41,7 +41,7 @@ impl Entry {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Route {
     /// The lanes with at least one subscriber, each listed once.
-    pub lanes: SmallVec<[LaneId; 8]>,
+    pub lanes: SmallVec<LaneId, 8>,
     /// The number of subscribers on all lanes. A connection counts once for each matching subscription.
     pub receivers: u32,
 }

@@ -42,7 +42,7 @@ pub struct Subscriptions {
 struct Slice {
     placement: Placement,
     /// The lanes that have not acknowledged it.
-    awaited: SmallVec<[LaneId; 8]>,
+    awaited: SmallVec<LaneId, 8>,
     /// Its confirmations, and the messages that follow them.
     output: ReplyBuffer,
 }

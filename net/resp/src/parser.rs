@@ -430,10 +430,7 @@ impl Parser {
             limits,
             discards,
             taken,
-            growing: spill
-                .as_mut()
-                .map(|spill| std::mem::take(&mut spill.growing))
-                .unwrap_or_default(),
+            growing: spill.as_mut().map_or_default(|spill| std::mem::take(&mut spill.growing)),
             // Blobs of earlier calls come first.
             blob_offset: spill.as_ref().map_or(0, |spill| spill.blobs.len()),
             blobs: &mut *blobs,

@@ -306,13 +306,12 @@ impl Lanes {
         let cluster_state = self.0.cluster_state.as_ref()?;
         let has_lease = clock::since_boot() < cluster_state.writes_until();
         let published = cluster_state.newer_than(0);
-        Some(published.map(|it| Referral::of(&it, has_lease)).unwrap_or_default())
+        Some(published.map_or_default(|it| Referral::of(&it, has_lease)))
     }
 
     /// Whether this node of a cluster has any key, as a primary or as a replica.
     pub fn holds_keys(&self) -> bool {
-        let usage =
-            self.0.cluster_state.as_ref().map(SharedClusterState::usage).unwrap_or_default();
+        let usage = self.0.cluster_state.as_ref().map_or_default(SharedClusterState::usage);
         usage.primary_keys + usage.replica_keys > 0
     }
 
@@ -397,11 +396,11 @@ impl interface::Lanes for Lanes {
     }
 
     fn behind(&self) -> Behind {
-        self.0.cluster_state.as_ref().map(|it| it.usage().behind).unwrap_or_default()
+        self.0.cluster_state.as_ref().map_or_default(|it| it.usage().behind)
     }
 
     fn waits(&self) -> BTreeMap<NodeId, u64> {
-        self.0.cluster_state.as_ref().map(|it| it.usage().waits).unwrap_or_default()
+        self.0.cluster_state.as_ref().map_or_default(|it| it.usage().waits)
     }
 
     fn set_slow_ms(&self, ms: u64) {
@@ -428,7 +427,7 @@ impl interface::Lanes for Lanes {
     fn usage(&self) -> Usage {
         let LaneUsage {
             maxmemory, primary_keys, replica_keys, other_database_keys, unreached, ..
-        } = self.0.cluster_state.as_ref().map(SharedClusterState::usage).unwrap_or_default();
+        } = self.0.cluster_state.as_ref().map_or_default(SharedClusterState::usage);
         let outlook = self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner).outlook();
         let memory = NodeMemory {
             maxmemory,
@@ -450,7 +449,7 @@ impl interface::Lanes for Lanes {
 
     fn load(&self) -> Load {
         let LaneUsage { primary_bytes, unevictable_bytes, work, .. } =
-            self.0.cluster_state.as_ref().map(SharedClusterState::usage).unwrap_or_default();
+            self.0.cluster_state.as_ref().map_or_default(SharedClusterState::usage);
         let outlook = self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner).outlook();
         let (cpu, seconds) = (CpuTime::of_process(), clock::since_boot().0 as f64 / 1000.0);
         Load {

@@ -62,11 +62,11 @@ impl Written {
     /// The shards with writes that are not known to be replicated.
     #[inline]
     pub fn unconfirmed(&self) -> ShardSet {
-        self.shards.as_ref().map(|it| it.recent | it.answered).unwrap_or_default()
+        self.shards.as_ref().map_or_default(|it| it.recent | it.answered)
     }
 
     pub fn all(&self) -> ShardSet {
-        self.unconfirmed() | self.shards.as_ref().map(|it| it.replicated).unwrap_or_default()
+        self.unconfirmed() | self.shards.as_ref().map_or_default(|it| it.replicated)
     }
 
     pub fn note_new_primaries(&mut self, at_risk: &AtRisk) {
@@ -103,7 +103,7 @@ impl Written {
 
     /// The shards that `note_confirmed` can concern.
     pub fn answered(&self) -> ShardSet {
-        self.shards.as_ref().map(|it| it.answered).unwrap_or_default()
+        self.shards.as_ref().map_or_default(|it| it.answered)
     }
 
     /// Notes that all replicas of these shards have what had been written to them before this time.

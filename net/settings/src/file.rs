@@ -110,7 +110,7 @@ pub(crate) fn rewrite(
 /// stay: comments may hold what they like.
 pub(crate) fn decoded<'a>(path: &str, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, SourceError> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+        let units = bytes[2..].as_chunks().0.iter().copied().map(unit);
         let text = char::decode_utf16(units).map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER));
         Cow::Owned(text.collect::<String>().into_bytes())
     };

@@ -544,10 +544,10 @@ fn parse_save_points(text: &str) -> Result<Value, Invalid> {
     // Quotes that a shell or a compose file has left stand for nothing, as in Redis.
     let text = if matches!(text.trim(), "\"\"" | "''") { "" } else { text };
     let words: Vec<&str> = words(text).collect();
-    let is_point = |pair: &[&str]| {
+    let is_point = |pair: &[&str; 2]| {
         pair[0].parse::<u32>().is_ok_and(|seconds| seconds > 0) && pair[1].parse::<u32>().is_ok()
     };
-    if !words.len().is_multiple_of(2) || !words.chunks_exact(2).all(is_point) {
+    if !words.len().is_multiple_of(2) || !words.as_chunks::<2>().0.iter().all(is_point) {
         return invalid("Invalid save parameters");
     }
     Ok(Value::Text(words.join(" ")))
@@ -579,7 +579,7 @@ fn parse_passwords(text: &str) -> Result<Value, Invalid> {
 }
 
 fn parse_renames(text: &str, before: Option<&Value>) -> Result<Value, Invalid> {
-    let before = before.map(Value::to_string).unwrap_or_default();
+    let before = before.map_or_default(Value::to_string);
     match RenameRules::parse(&format!("{before} {text}")) {
         Ok(renames) => Ok(Value::Text(renames.to_text())),
         Err(reason) => invalid(reason),
@@ -661,7 +661,7 @@ fn parse_buffer_limits(text: &str, mut limits: BufferLimits) -> Result<Value, In
     if words.is_empty() || !words.len().is_multiple_of(4) {
         return invalid("Wrong number of arguments in buffer limit configuration.");
     }
-    for class in words.chunks_exact(4) {
+    for class in words.as_chunks::<4>().0 {
         let limit = match class[0].to_ascii_lowercase().as_str() {
             "normal" => &mut limits.normal,
             "slave" | "replica" => &mut limits.replica,

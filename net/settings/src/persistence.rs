@@ -74,7 +74,7 @@ impl DamagedFiles {
 /// The pairs of seconds and changes in `save`.
 pub(crate) fn save_points(values: &Values) -> Vec<(u64, u64)> {
     let numbers: Vec<u64> = values.text(Id::Save).split(' ').flat_map(str::parse).collect();
-    numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
+    numbers.as_chunks().0.iter().map(|&[seconds, changes]| (seconds, changes)).collect()
 }
 
 /// The name of a file in `dir`. These settings have always accepted any text, so a path stands for its last

@@ -335,7 +335,7 @@ impl Settings {
         if primary.is_some() && values.is_in_cluster() {
             return Err(Invalid(REPLICA_IN_CLUSTER.to_owned()));
         }
-        let text = primary.map(|(host, port)| format!("{host} {port}")).unwrap_or_default();
+        let text = primary.map_or_default(|(host, port)| format!("{host} {port}"));
         values.put(&ROWS[Id::Replicaof as usize], &text, &self.machine)?;
         self.publish(values);
         Ok(())

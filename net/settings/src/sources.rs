@@ -100,7 +100,7 @@ impl Sources {
         values: &mut Values,
         machine: &Machine,
     ) -> Result<Differing, SourceError> {
-        let path = self.path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let path = self.path.as_ref().map_or_default(|path| path.display().to_string());
         let mut entries = file::entries(&path, &self.file, true)?;
         entries.extend(file::entries(INPUT, &self.input, self.path.is_none())?);
         for name in all_rows().filter(|row| row.has_variable()).flat_map(names_of) {

@@ -56,7 +56,7 @@ impl Authorities {
         let (found, mut roots) = (system_certificates(), RootCertStore::empty());
         roots.add_parsable_certificates(found.certs);
         if roots.is_empty() {
-            let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+            let cause = found.errors.first().map_or_default(|error| format!(" ({error})"));
             return Err(LoadError::new(format!(
                 "this system has no CA certificates{cause}; install ca-certificates, or name a CA file"
             )));

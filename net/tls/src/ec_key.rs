@@ -17,7 +17,7 @@ pub fn with_public_part(key: &PrivateKeyDer<'_>, public: &[u8]) -> Option<Privat
     // The fields are the version, the secret, and optionally the curve and the public part (RFC 5915).
     let fields = fields(sec1)?;
     let public = ContextSpecific {
-        tag_number: TagNumber::N1,
+        tag_number: TagNumber(1),
         tag_mode: TagMode::Explicit,
         value: BitStringRef::from_bytes(public).ok()?,
     };

@@ -52,11 +52,12 @@ impl Entry {
         let certificate = reader.tlv_bytes()?.to_vec().into();
         let mut entry = Self { certificate, trusted: None, rejected: Vec::new() };
         let settings: Option<Vec<AnyRef<'_>>> = reader.decode()?;
-        for field in reader.finish(settings)?.unwrap_or_default() {
+        reader.finish()?;
+        for field in settings.unwrap_or_default() {
             let purposes = || AnyRef::new(Tag::Sequence, field.value())?.decode_as();
             match field.tag() {
                 Tag::Sequence => entry.trusted = Some(purposes()?),
-                Tag::ContextSpecific { number: TagNumber::N0, .. } => entry.rejected = purposes()?,
+                Tag::ContextSpecific { number: TagNumber(0), .. } => entry.rejected = purposes()?,
                 _ => {}
             }
         }

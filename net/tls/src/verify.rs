@@ -50,8 +50,7 @@ impl ClientCertVerifier for ClientCheck {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        let hints =
-            self.chains.as_ref().map(|chains| chains.root_hint_subjects()).unwrap_or_default();
+        let hints = self.chains.as_ref().map_or_default(|chains| chains.root_hint_subjects());
         if hints.iter().map(|name| name.as_ref().len()).sum::<usize>() > HINT_BYTES_MAX {
             &[]
         } else {

@@ -17,7 +17,7 @@ use x509_cert::serial_number::SerialNumber;
 use crate::UserField;
 
 /// RFC 5280 allows serial numbers of 20 bytes, but CAs issue longer ones, and both OpenSSL and rustls accept them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct AnySerialNumber;
 
 impl Profile for AnySerialNumber {
@@ -32,17 +32,17 @@ impl Fields {
     pub fn parse(der: &[u8]) -> Result<Self, CertificateError> {
         let certificate =
             CertificateInner::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
-        Ok(Self(certificate.tbs_certificate))
+        Ok(Self(certificate.tbs_certificate().clone()))
     }
 
     pub fn expires_at(&self) -> SystemTime {
-        self.0.validity.not_after.to_system_time()
+        self.0.validity().not_after.to_system_time()
     }
 
     pub fn check_validity(&self, now: UnixTime) -> Result<(), CertificateError> {
-        if now.as_secs() > self.0.validity.not_after.to_unix_duration().as_secs() {
+        if now.as_secs() > self.0.validity().not_after.to_unix_duration().as_secs() {
             Err(CertificateError::Expired)
-        } else if now.as_secs() < self.0.validity.not_before.to_unix_duration().as_secs() {
+        } else if now.as_secs() < self.0.validity().not_before.to_unix_duration().as_secs() {
             Err(CertificateError::NotValidYet)
         } else {
             Ok(())
@@ -52,22 +52,22 @@ impl Fields {
     /// Returns the end of a sentence about the certificate, if it is not valid at this time.
     pub fn validity_fault(&self, now: UnixTime) -> Option<String> {
         Some(match self.check_validity(now).err()? {
-            CertificateError::Expired => format!("expired at {}", self.0.validity.not_after),
-            _ => format!("is not valid before {}", self.0.validity.not_before),
+            CertificateError::Expired => format!("expired at {}", self.0.validity().not_after),
+            _ => format!("is not valid before {}", self.0.validity().not_before),
         })
     }
 
     pub fn is_version_1(&self) -> bool {
-        self.0.version == Version::V1
+        self.0.version() == Version::V1
     }
 
     /// Whether the certificate may issue others, by the rules of OpenSSL.
     pub fn is_ca(&self) -> bool {
-        match self.0.get::<BasicConstraints>() {
+        match self.0.get_extension::<BasicConstraints>() {
             Ok(Some((_, constraints))) => constraints.ca,
-            Ok(None) if self.is_version_1() => self.0.subject == self.0.issuer,
+            Ok(None) if self.is_version_1() => self.0.subject() == self.0.issuer(),
             Ok(None) => {
-                matches!(self.0.get::<KeyUsage>(), Ok(Some((_, usage))) if usage.key_cert_sign())
+                matches!(self.0.get_extension::<KeyUsage>(), Ok(Some((_, usage))) if usage.key_cert_sign())
             }
             Err(_) => false,
         }
@@ -75,15 +75,16 @@ impl Fields {
 
     /// Whether the other certificate names this one as its issuer.
     pub fn has_issued(&self, other: &Self) -> bool {
-        let own = self.0.get::<SubjectKeyIdentifier>().ok().flatten().map(|(_, it)| it.0);
-        let named = other.0.get::<AuthorityKeyIdentifier>().ok().flatten();
+        let own = self.0.get_extension::<SubjectKeyIdentifier>().ok().flatten().map(|(_, it)| it.0);
+        let named = other.0.get_extension::<AuthorityKeyIdentifier>().ok().flatten();
         let named = named.and_then(|(_, it)| it.key_identifier);
-        self.0.subject == other.0.issuer && own.zip(named).is_none_or(|(own, named)| own == named)
+        self.0.subject() == other.0.issuer()
+            && own.zip(named).is_none_or(|(own, named)| own == named)
     }
 
     /// The algorithm of the public key, in the form of rustls's `AlgorithmIdentifier`.
     pub fn key_algorithm(&self) -> Vec<u8> {
-        let algorithm = &self.0.subject_public_key_info.algorithm;
+        let algorithm = &self.0.subject_public_key_info().algorithm;
         [algorithm.oid.to_der(), algorithm.parameters.to_der()]
             .into_iter()
             .flatten()
@@ -92,12 +93,12 @@ impl Fields {
     }
 
     pub fn public_key(&self) -> &[u8] {
-        self.0.subject_public_key_info.subject_public_key.raw_bytes()
+        self.0.subject_public_key_info().subject_public_key.raw_bytes()
     }
 
     /// The public key with its algorithm, in DER.
     pub fn public_key_info(&self) -> Result<Vec<u8>, CertificateError> {
-        self.0.subject_public_key_info.to_der().map_err(|_| CertificateError::BadEncoding)
+        self.0.subject_public_key_info().to_der().map_err(|_| CertificateError::BadEncoding)
     }
 
     /// Returns all bytes of the field, including zero bytes. A field that occurs more than once names nobody.
@@ -106,7 +107,7 @@ impl Fields {
             UserField::Off => None,
             UserField::CommonName => self.common_name().map(Box::from),
             UserField::Uri => {
-                let (_, names) = self.0.get::<SubjectAltName>().ok()??;
+                let (_, names) = self.0.get_extension::<SubjectAltName>().ok()??;
                 only(names.0.iter().filter_map(|name| match name {
                     GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_bytes().into()),
                     _ => None,
@@ -117,12 +118,12 @@ impl Fields {
 
     /// Whether the certificate has no alternative names, and has this host as its common name.
     pub fn has_only_common_name(&self, host: &str) -> bool {
-        matches!(self.0.get::<SubjectAltName>(), Ok(None))
+        matches!(self.0.get_extension::<SubjectAltName>(), Ok(None))
             && self.common_name().is_some_and(|name| name.eq_ignore_ascii_case(host.as_bytes()))
     }
 
     fn common_name(&self) -> Option<&[u8]> {
-        let attributes = self.0.subject.0.iter().flat_map(|set| set.0.iter());
+        let attributes = self.0.subject().iter();
         let name = &only(attributes.filter(|attribute| attribute.oid == COMMON_NAME))?.value;
         // The bytes of a wide string could spell a name other than the one that the CA saw.
         matches!(

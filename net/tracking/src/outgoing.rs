@@ -16,7 +16,7 @@ use crate::counts::TrackingCounts;
 use crate::queue::{INVALIDATIONS_MAX, Queue};
 
 /// The connections that have read a key, by lane.
-pub type Readers = SmallVec<[(LaneId, Vec<Reader>); 4]>;
+pub type Readers = SmallVec<(LaneId, Vec<Reader>), 4>;
 
 /// The invalidations that have not been sent yet, by the lane of their clients.
 pub struct Outgoing {
@@ -143,8 +143,8 @@ impl Outgoing {
             });
             (lane, Invalid::Changed(keys.collect()))
         });
-        let mut sent: SmallVec<[LaneId; 8]> = SmallVec::new();
-        let mut behind: SmallVec<[LaneId; 8]> = SmallVec::new();
+        let mut sent: SmallVec<LaneId, 8> = SmallVec::new();
+        let mut behind: SmallVec<LaneId, 8> = SmallVec::new();
         for (lane, invalid) in take(&mut self.read).into_iter().chain(prefixed) {
             if lane == self.lane {
                 local.push(invalid);
@@ -175,7 +175,6 @@ mod tests {
 
     use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
     use ringlane_message::testing::{bytes, id, notes};
-    use smallvec::smallvec;
 
     use super::*;
 
@@ -209,7 +208,7 @@ mod tests {
         let (mut outgoing, counts) = (Outgoing::new(LaneId(0), 2), TrackingCounts::default());
         counts.redirects.store(1, Ordering::Release);
         for key in [b"a", b"b"] {
-            assert!(outgoing.add_read(key, smallvec![(OTHER, vec![id(1).into()])], None));
+            assert!(outgoing.add_read(key, SmallVec::from([(OTHER, vec![id(1).into()])]), None));
         }
         let sent = send(&mut outgoing, IN_TRANSIT_BYTES_MAX.get() + 1, &counts);
         assert!(matches!(sent[..], [Note::InvalidateAll(None), Note::Relay(_)]));

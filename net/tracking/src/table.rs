@@ -57,7 +57,7 @@ impl Ord for Tracker {
 
 #[derive(Debug)]
 enum Trackers {
-    Few(SmallVec<[Tracker; 1]>),
+    Few(SmallVec<Tracker, 1>),
     Many(BTreeSet<Tracker>),
 }
 

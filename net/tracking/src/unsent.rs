@@ -36,7 +36,7 @@ const ANY_KEY: u64 = 0;
 /// What the place of invalidations depends on.
 #[derive(Default)]
 pub struct KeyUse {
-    hashes: SmallVec<[u64; 2]>,
+    hashes: SmallVec<u64, 2>,
     /// The client may cache the reply.
     pub reads: bool,
     /// The command may make its own client drop all keys.
@@ -54,7 +54,7 @@ impl KeyUse {
     }
 
     pub fn add_any_key(&mut self) {
-        self.hashes = SmallVec::from_slice(&[ANY_KEY]);
+        self.hashes = SmallVec::from([ANY_KEY]);
     }
 }
 

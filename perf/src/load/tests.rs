@@ -167,7 +167,7 @@ fn loads_and_verifies_in_every_protocol() {
         assert_eq!((outcome.hits, outcome.misses), (outcome.reads.count, 0));
         let share = outcome.reads.count as f64 / 5000.0;
         assert!((0.75..0.85).contains(&share), "{share}");
-        assert!(outcome.timeline.iter().map(|second| second.operations).sum::<u64>() == 5000);
+        assert_eq!(outcome.timeline.iter().map(|second| second.operations).sum::<u64>(), 5000);
     }
 }
 

@@ -164,7 +164,7 @@ mod tests {
         let expected = "drained (node 1, primary): node 0, quorum, cache client, `GET k`: UNKNOWN why (2 in all";
         assert!(found.len() == 1 && found[0].starts_with(expected), "{found:?}");
         let kill = Event { fault: Fault::KillLeader, ..drain(None) };
-        assert!(violations(&kill, &failures, Clock::start()).is_empty());
+        assert_eq!(violations(&kill, &failures, Clock::start()).len(), 0);
         assert_eq!(during(&kill, &failures).count(), 2);
     }
 }

@@ -1,5 +1,5 @@
 //! This crate holds the checks of the fuzz targets that need only public interfaces. They are part of the main
-//! workspace, so the usual test run lints them and replays their seeds without a nightly toolchain. `fuzz/` calls them
+//! workspace, so the usual test run lints them and replays their seeds without the sanitizers. `fuzz/` calls them
 //! under libFuzzer.
 
 pub mod acl;

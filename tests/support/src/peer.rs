@@ -42,7 +42,7 @@ impl Origin {
     /// Whether there is such a program, and new enough. If not, the running test counts as skipped.
     fn is_installed(self) -> bool {
         let output = Command::new(self.program()).arg("--version").output();
-        let output = output.map(|output| output.stdout).unwrap_or_default();
+        let output = output.map_or_default(|output| output.stdout);
         let text = String::from_utf8_lossy(&output);
         let version = text.split_whitespace().find_map(|word| word.strip_prefix("v="));
         let mut numbers = version.into_iter().flat_map(|it| it.split('.')).map(str::parse::<u32>);

@@ -33,15 +33,15 @@ pub enum DiskError {
     /// Another process has locked it.
     #[error("{} is in use by another process: give each process its own port or dir", .0.display())]
     InUse(PathBuf),
-    #[error("cannot use {}: {1}. Check the disk and the permissions, or set dir to \
-         another directory", .0.display())]
+    #[error("cannot use {path}: {1}. Check the disk and the permissions, or set dir to \
+         another directory", path = .0.display())]
     Io(PathBuf, io::Error),
     /// A file is corrupt from this offset on.
-    #[error("{} is damaged at byte {1}: {REMEDY}", .0.display())]
+    #[error("{path} is damaged at byte {1}: {REMEDY}", path = .0.display())]
     Damaged(PathBuf, usize),
     /// A file has an unknown format version.
-    #[error("{} has format version {1}, which this version of Ringlane cannot read: \
-         run the release that wrote it", .0.display())]
+    #[error("{path} has format version {1}, which this version of Ringlane cannot read: \
+         run the release that wrote it", path = .0.display())]
     OtherFormatVersion(PathBuf, u32),
     /// A required file is missing.
     #[error("{} is missing: {REMEDY}", .0.display())]

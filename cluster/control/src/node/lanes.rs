@@ -29,7 +29,7 @@ impl Node {
             self.version = version;
             self.learn_access();
             let (me, table) = (self.record.identity, self.control.table().clone());
-            let cluster_id = self.data_generation.as_ref().map(bytes_of).unwrap_or_default();
+            let cluster_id = self.data_generation.as_ref().map_or_default(bytes_of);
             self.lanes.publish(Arc::new(Published { version, me, table, cluster_id }));
         }
     }

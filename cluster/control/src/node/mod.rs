@@ -413,7 +413,7 @@ impl Node {
     }
 
     fn voters(&self) -> BTreeSet<NodeId> {
-        self.generation.as_ref().map(Generation::voters).unwrap_or_default()
+        self.generation.as_ref().map_or_default(Generation::voters)
     }
 }
 

@@ -52,7 +52,7 @@ impl Node {
     }
 
     fn own_origins(&self) -> OriginsReport {
-        self.options.origins.as_ref().map(|it| it.report()).unwrap_or_default()
+        self.options.origins.as_ref().map_or_default(|it| it.report())
     }
 }
 

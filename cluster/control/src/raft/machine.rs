@@ -82,6 +82,7 @@ fn failed(error: io::Error) -> StorageError<u64> {
     StorageIOError::write_snapshot(None, AnyError::error(error)).into()
 }
 
+#[expect(clippy::unused_async_trait_impl, reason = "openraft declares these methods as async")]
 impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotBuilder = Builder;
 

@@ -57,6 +57,7 @@ impl Network {
     }
 }
 
+#[expect(clippy::unused_async_trait_impl, reason = "openraft declares these methods as async")]
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 

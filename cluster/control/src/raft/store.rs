@@ -100,6 +100,7 @@ fn failed(error: io::Error) -> StorageError<u64> {
     StorageIOError::write_logs(AnyError::error(error)).into()
 }
 
+#[expect(clippy::unused_async_trait_impl, reason = "openraft declares these methods as async")]
 impl RaftLogReader<TypeConfig> for Store {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
@@ -125,6 +126,7 @@ impl RaftLogReader<TypeConfig> for Store {
     }
 }
 
+#[expect(clippy::unused_async_trait_impl, reason = "openraft declares these methods as async")]
 impl RaftLogStorage<TypeConfig> for Store {
     type LogReader = Self;
 

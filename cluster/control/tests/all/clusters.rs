@@ -170,8 +170,8 @@ fn who_was_away_while_the_cluster_was_taken_over_joins_anew() {
     assert!(after.generation > before.generation);
     cluster.nodes[0].is_refused(&Question::Takeover, done);
     assert!(cluster.nodes[0].lanes.table().unwrap().version > version);
-    for node in 1..3 {
-        cluster.nodes[node].start().unwrap();
+    for node in &mut cluster.nodes[1..3] {
+        node.start().unwrap();
     }
     let status = cluster.wait_until_whole(3);
     assert_eq!((status.generation, status.nodes.len()), (after.generation, 3));

@@ -40,7 +40,7 @@ impl Balancer {
         self.follow(window, table, now_ms);
         let may_move = |shard| shard != Shard::FIRST && !self.is_held(shard, now_ms);
         let loads = placement.and_then(|it| Loads::new(&self.windows, it, may_move));
-        let handovers = loads.map(Loads::even_out).unwrap_or_default();
+        let handovers = loads.map_or_default(Loads::even_out);
         if !handovers.is_empty() {
             self.windows.clear();
         }

@@ -355,7 +355,7 @@ mod tests {
         assert_eq!((before, groups.len(), groups[0].payload), (place(1, 2), 2, 3));
         assert_eq!(log.after(3, 4, backlog).unwrap().0, place(3, 3));
         assert_eq!(log.after(2, 3, backlog).unwrap().1.len(), 1);
-        assert!(log.after(4, 4, backlog).unwrap().1.is_empty());
+        assert_eq!(log.after(4, 4, backlog).unwrap().1, []);
     }
 
     #[test]

@@ -157,7 +157,7 @@ impl<P: Payload> Replica<P> {
             (None, Some(log)) => (held, Stage::Whole, Some(log)),
             (None, None) => (held, Stage::Lost, None),
         };
-        let last = log.map(Log::last).unwrap_or_default();
+        let last = log.map_or_default(Log::last);
         let have = Have { beat, sync, stage, last };
         let disk = self.disk.state();
         let body = match disk.durability {

@@ -774,7 +774,7 @@ impl<P: Payload> Primary<P> {
                 let last = shard.log.last().number;
                 let rests = shard.rests || !holds(Rule::RestFirst);
                 let has_all = |member| {
-                    let beat = self.other(member).map(|it| it.beat).unwrap_or_default();
+                    let beat = self.other(member).map_or_default(|it| it.beat);
                     self.has(member) >= last && beat >= self.beat
                 };
                 if rests && self.waits(shard.row, shard.me).all(has_all) {

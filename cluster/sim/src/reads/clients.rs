@@ -143,7 +143,7 @@ impl Clients {
         if let Some(fault) = client.fault(command, &value, writes.get(value.len()).map(|it| it.0)) {
             return Err(format!("a read at node {node} {fault}"));
         }
-        raise(&mut client.seen, writes[..value.len()].last().map(|it| it.1).unwrap_or_default());
+        raise(&mut client.seen, writes[..value.len()].last().map_or_default(|it| it.1));
         self.replica_reads += usize::from(is_local);
         Ok(())
     }

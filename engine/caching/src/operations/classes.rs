@@ -10,9 +10,11 @@ use crate::state::ClassCounts;
 impl Caching {
     /// Carries the counters over to the new classes, and revokes the hot copies, which name their classes by position.
     pub fn follow_classes(&mut self, entries: &Entries, old: &Classes) {
-        let counts = entries.classes().all().iter().map(|it| {
-            old.position(it.name().as_bytes()).map(|at| self.counts[at]).unwrap_or_default()
-        });
+        let counts = entries
+            .classes()
+            .all()
+            .iter()
+            .map(|it| old.position(it.name().as_bytes()).map_or_default(|at| self.counts[at]));
         self.counts = counts.collect();
         self.revoke_hot_copies();
     }

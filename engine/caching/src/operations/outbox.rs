@@ -148,7 +148,7 @@ pub fn return_outboxes(store: &mut impl Host, from: Database) {
         if store.database_table().outboxes(from) == 0 {
             break;
         }
-        let slot = Some(store.slot_at(index)).filter(|_| !store.slots()[index].is_empty());
+        let slot = (!store.slots()[index].is_empty()).then_some(store.slot_at(index));
         for name in slot.into_iter().flat_map(|it| [outbox_name(it), refused_name(it)]) {
             let hash = store.key(Database(0), &name);
             let moved =

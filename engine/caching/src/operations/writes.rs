@@ -193,9 +193,7 @@ pub fn class_that_keeps_layout(
 }
 
 fn trailer_from(entries: &mut Entries, key: &Key<'_>, metadata: Option<&Metadata>) -> Trailer {
-    metadata
-        .map(|it| entries.trailer_of(key.slot, it.stamp, it.attributes, &it.tags))
-        .unwrap_or_default()
+    metadata.map_or_default(|it| entries.trailer_of(key.slot, it.stamp, it.attributes, &it.tags))
 }
 
 /// Renews the stamp. Returns the class if it is shared with other regions, which may add a dot.

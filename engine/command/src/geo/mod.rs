@@ -65,7 +65,9 @@ pub fn geoadd(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(CommandError::Syntax);
     }
     let members: Vec<(f64, &[u8])> = places
-        .chunks_exact(3)
+        .as_chunks::<3>()
+        .0
+        .iter()
         .map(|three| Ok((parse_point(three[0], three[1], context.rules())?.score(), three[2])))
         .collect::<Result<_, CommandError>>()?;
     add_scored(context, options, &members)

@@ -460,14 +460,13 @@ pub fn hsetex(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let past = matches!(wanted, ExpiryChange::At(at) if at.is_due(context.store.expiry_now()));
     let set = context.store.edit::<Hash, _>(&key, growth(pairs), |hash| {
-        let exists = |pair: &[&[u8]]| hash.view().contains(pair[0]);
+        let exists = |[field, _]: &[&[u8]; 2]| hash.view().contains(field);
         let allowed = match presence {
             Presence::Any => true,
-            Presence::Absent => !pairs.chunks_exact(2).any(exists),
-            Presence::Present => pairs.chunks_exact(2).all(exists),
+            Presence::Absent => !pairs.as_chunks::<2>().0.iter().any(exists),
+            Presence::Present => pairs.as_chunks::<2>().0.iter().all(exists),
         };
-        for pair in pairs.chunks_exact(2).filter(|_| allowed) {
-            let (field, value) = (pair[0], pair[1]);
+        for &[field, value] in pairs.as_chunks().0.iter().filter(|_| allowed) {
             match wanted {
                 ExpiryChange::Keep => {
                     hash.set_keeping_expiry(field, value);

@@ -50,8 +50,8 @@ fn set_pairs(context: &mut Context<'_>, name: &'static str) -> Result<i64, Comma
     }
     let key = context.new_key(1)?;
     let added = context.store.edit::<Hash, _>(&key, growth(pairs), |hash| {
-        let set = |pair: &[&[u8]]| hash.set(pair[0], pair[1]);
-        pairs.chunks_exact(2).map(set).filter(|added| *added).count()
+        let set = |&[field, value]: &[&[u8]; 2]| hash.set(field, value);
+        pairs.as_chunks::<2>().0.iter().map(set).filter(|added| *added).count()
     })?;
     context.notify(NoticeClasses::HASH, "hset", &key);
     Ok(added as i64)

@@ -351,14 +351,14 @@ impl Registers {
         /// 1 / (2 ln 2), which is the limit of the bias correction factor as the number of registers grows.
         const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
         let mut histogram = [0_u32; 64];
-        for &value in self.0.iter() {
+        for &value in &self.0 {
             histogram[usize::from(value & 0x3f)] += 1;
         }
         let count = REGISTERS as f64;
         let full = f64::from(histogram[VALUE_BITS + 1]);
         let mut sum = count * tau((count - full) / count);
         for &registers in histogram[1..=VALUE_BITS].iter().rev() {
-            sum = (sum + f64::from(registers)) * 0.5;
+            sum = f64::midpoint(sum, f64::from(registers));
         }
         sum += count * sigma(f64::from(histogram[0]) / count);
         (ALPHA * count * count / sum).round() as u64

@@ -179,17 +179,17 @@ fn add(
     options: AddOptions,
 ) -> Result<Additions, CommandError> {
     let rules = context.rules();
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         score(pair[0], rules)?;
     }
     let key = context.new_key(1)?;
     if options.condition == Condition::Present && context.store.peek(&key).is_none() {
         return Ok(Additions::default());
     }
-    let growth = pairs.chunks_exact(2).map(|pair| pair[1].len() + MEMBER_OVERHEAD).sum();
+    let growth = pairs.as_chunks::<2>().0.iter().map(|pair| pair[1].len() + MEMBER_OVERHEAD).sum();
     let additions = context.store.edit::<SortedSet, _>(&key, growth, |set| {
         let mut additions = Additions::default();
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             additions.add(set, options, score(pair[0], rules)?, pair[1])?;
         }
         Ok::<_, CommandError>(additions)

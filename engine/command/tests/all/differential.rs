@@ -393,9 +393,8 @@ fn patterns_match_as_in_redis() {
             (0..random.usize(..=most)).map(|_| letters[random.usize(..letters.len())]).collect()
         };
         for _ in 0..200 {
-            let mut key = word(b"aabbc-]^[*\\", 6);
             // Avoid the empty key, which Redis's `**` does not match although `*` does.
-            key.push(b'a');
+            let key = [word(b"aabbc-]^[*\\", 6), vec![b'a']].concat();
             let set: [&[u8]; 3] = [b"SET", &key, b"v"];
             assert_eq!(lane.run(&set), server.run(&set));
         }

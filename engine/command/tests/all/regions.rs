@@ -388,7 +388,7 @@ impl Region {
     fn held(&mut self, (database, name): &Name) -> Option<KeyState> {
         let store = &mut self.lane.store;
         let (value, expiry, metadata) = contents(store, *database, name)?;
-        let tags = metadata.map(|it| it.tags).unwrap_or_default();
+        let tags = metadata.map_or_default(|it| it.tags);
         let key = store.key(*database, name);
         let is_integer = store.peek(&key)?.integer().is_some();
         Some(KeyState {

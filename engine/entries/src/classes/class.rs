@@ -224,7 +224,7 @@ impl Class {
             format_choice(&self.is_sliding, &FLAGS),
             format_duration(self.stale_ms),
             format_duration(self.lease_ms),
-            self.holder_wait_ms.map(format_duration).unwrap_or_default(),
+            self.holder_wait_ms.map_or_default(format_duration),
             self.templates.join(","),
             format_choice(&self.has_versions, &FLAGS),
             format!("{}%", self.share_percent),

@@ -184,12 +184,12 @@ impl ColdValue {
     pub const OFFSET_BITS: u32 = 43;
 
     pub(super) fn to_bytes(self) -> [u8; Self::BYTES] {
-        debug_assert!(self.offset >> Self::OFFSET_BITS == 0);
-        debug_assert!(self.len >> (64 - Self::OFFSET_BITS) == 0);
+        debug_assert_eq!(self.offset >> Self::OFFSET_BITS, 0);
+        debug_assert_eq!(self.len >> (64 - Self::OFFSET_BITS), 0);
         let place = self.offset | u64::from(self.len) << Self::OFFSET_BITS;
         let mut bytes = (u128::from(place) | u128::from(self.checksum) << 64).to_le_bytes();
         bytes[Self::BYTES - Codec::FULL_BYTES..]
-            .copy_from_slice(&self.codec.map(Codec::to_bytes).unwrap_or_default());
+            .copy_from_slice(&self.codec.map_or_default(Codec::to_bytes));
         bytes
     }
 

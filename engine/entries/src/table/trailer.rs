@@ -43,7 +43,7 @@ pub struct Trailer {
     pub stamp: Option<Stamp>,
     pub attributes: Attributes,
     /// The entry's tag records. The record of its class comes first.
-    pub records: SmallVec<[RecordId; 6]>,
+    pub records: SmallVec<RecordId, 6>,
 }
 
 impl Trailer {

@@ -37,7 +37,7 @@ impl Status {
 
 /// The dots of a valid counter's changes.
 pub fn changes_of(content: &[u8]) -> VersionVector {
-    <(Status, VersionVector)>::read(&mut Reader::new(content)).map(|it| it.1).unwrap_or_default()
+    <(Status, VersionVector)>::read(&mut Reader::new(content)).map_or_default(|it| it.1)
 }
 
 /// The encoded ids of a valid counter's cells that are not deleted.

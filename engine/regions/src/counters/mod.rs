@@ -28,7 +28,7 @@ pub(crate) struct Counter {
     changes: VersionVector,
     requests: VersionVector,
     /// They are sorted by id.
-    cells: SmallVec<[Cell; 3]>,
+    cells: SmallVec<Cell, 3>,
     pub properties: Properties,
 }
 
@@ -155,7 +155,7 @@ impl Counter {
     /// more of some cell, which calls for a request.
     pub fn evict(&mut self, horizon: Stamp, is_held: impl Fn(Dot) -> bool) -> bool {
         let is_affected = self.live_cells().any(|it| it.id.stamp <= horizon && !is_held(it.id));
-        self.cells.retain(|cell| {
+        self.cells.retain_mut(|cell| {
             if cell.latest.stamp > horizon || is_held(cell.id) {
                 return true;
             }

@@ -56,9 +56,7 @@ impl Comparison {
                     let record = self
                         .key(store, key)?
                         .and_then(|it| store.regions().record_of(Subject::Counter, &it));
-                    let own = record
-                        .map(|it| live_cells_of(it.content.record_bytes()))
-                        .unwrap_or_default();
+                    let own = record.map_or_default(|it| live_cells_of(it.content.record_bytes()));
                     let own: BTreeSet<_> = cell_ids(&own).collect();
                     self.common.extend(cell_ids(cells).filter(|it| own.contains(it)));
                 }

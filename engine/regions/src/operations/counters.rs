@@ -23,9 +23,7 @@ use crate::{Host, Regions};
 
 impl Regions {
     fn counter(&self, key: &Key<'_>) -> Counter {
-        self.record_of(Subject::Counter, key)
-            .map(|it| decode(it.content.record_bytes()))
-            .unwrap_or_default()
+        self.record_of(Subject::Counter, key).map_or_default(|it| decode(it.content.record_bytes()))
     }
 }
 
@@ -263,7 +261,7 @@ fn write_total(
         return;
     };
     let found = store.find(key);
-    let mut trailer = found.map(|it| store.entry(it).trailer()).unwrap_or_default();
+    let mut trailer = found.map_or_default(|it| store.entry(it).trailer());
     let mut expiry = Expiry::Keep;
     if has_new_properties {
         let Properties { deadline, sliding_ms, ref tags, .. } = counter.properties;

@@ -100,8 +100,8 @@ impl Regions {
     fn enter_incarnation(&mut self, entries: &mut Entries, shard: Shard, incarnation: Incarnation) {
         let state = self.shard_mut(shard);
         state.incarnation = Some(incarnation);
-        let floor = Some(state.clock_floor)
-            .filter(|_| !state.has_own_clock_floor && holds(Rule::InheritClock));
+        let floor =
+            (!state.has_own_clock_floor && holds(Rule::InheritClock)).then_some(state.clock_floor);
         entries.raise_clock(floor.unwrap_or_default());
         self.recent.restart(shard, self.seen(shard).get(incarnation));
     }

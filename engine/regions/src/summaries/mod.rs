@@ -141,7 +141,7 @@ impl Summaries {
 
     /// Covers the dots of the invalidated tags that were folded.
     pub(super) fn tag_dots(&self) -> VersionVector {
-        self.all.iter().find(|it| it.id == TAGS_ID).map(|it| it.dots.clone()).unwrap_or_default()
+        self.all.iter().find(|it| it.id == TAGS_ID).map_or_default(|it| it.dots.clone())
     }
 
     /// The flushes of an incarnation that are later than this dot.

@@ -2,7 +2,7 @@
 //! It builds no tree, and needs no precedence, because the result of every operator is unknown. A method returns `None`
 //! if the script may use an undeclared key, or is malformed.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::lexer::Token::{End, Fixed, Literal, Name};
 use super::lexer::{self, Token};
@@ -14,7 +14,7 @@ pub const DEPTH_MAX: usize = 64;
 pub const VARIABLES_MAX: usize = 256;
 pub const LIST_MAX: usize = 256;
 
-type List<T> = SmallVec<[T; 6]>;
+type List<T> = SmallVec<T, 6>;
 
 /// Returns whether Lua code, without a shebang, uses only declared keys.
 pub fn accepts(mut rest: &[u8], is_library: bool) -> bool {
@@ -106,7 +106,7 @@ impl<'a> Parser<'a> {
         }
         let mut values = self.list(Self::expression)?;
         values = if values[..] == [Value::KeyIterator] {
-            smallvec![Value::Unknown, Value::Key]
+            SmallVec::from([Value::Unknown, Value::Key])
         } else {
             escape_all(&values)?;
             List::new()

@@ -158,7 +158,7 @@ impl Store {
     }
 
     pub fn sampled_reads(&self) -> SampledReads {
-        self.sampling.model.as_ref().map(|model| model.total()).unwrap_or_default()
+        self.sampling.model.as_ref().map_or_default(|model| model.total())
     }
 
     /// Bytes that the sample takes.

@@ -101,7 +101,7 @@ impl Pair {
         self.source.end_sync(self.sync);
         self.disk.faults = crate::DiskFaults::default();
         let received = snapshot(&mut self.target, &mut self.disk).0;
-        assert!(snapshot(&mut self.source, &mut self.disk).0 == received);
+        assert!(snapshot(&mut self.source, &mut self.disk).0 == received, "the snapshots differ");
         self.disk.settle(&mut self.source);
         for (database, name) in received.keys() {
             let key = self.source.key(*database, name);

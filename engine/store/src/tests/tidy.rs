@@ -111,7 +111,7 @@ fn tables_move_together_and_their_entries_keep_their_buckets() {
     assert!(free_bytes(&store) > free_bytes_max(), "{:?}", store.memory());
     run_rounds(&mut store, 3);
     assert!(free_bytes(&store) < 128 << 10, "{:?}", store.memory());
-    assert!(layout(&store) == before);
+    assert!(layout(&store) == before, "the layout has changed");
     model.check(&mut store);
 }
 

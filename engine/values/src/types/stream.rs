@@ -543,7 +543,7 @@ impl CollectionType for Stream {
 
     /// Streams have no packed form, so the block must be empty. It represents a new stream.
     fn from_packed(bytes: Vec<u8>) -> Self {
-        debug_assert!(bytes.is_empty());
+        debug_assert_eq!(bytes, b"");
         Self::empty()
     }
 

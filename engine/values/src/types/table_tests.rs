@@ -156,7 +156,7 @@ fn a_scan_gives_about_what_was_asked_for() {
             let mut shown = 0;
             cursor = table.scan(cursor, count, uniform, |_| shown += 1);
             seen += shown;
-            assert!(cursor >> CURSOR_BITS == 0);
+            assert_eq!(cursor >> CURSOR_BITS, 0);
             assert!(shown <= count);
             if cursor == 0 {
                 break;

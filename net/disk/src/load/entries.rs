@@ -86,7 +86,7 @@ impl Loader<'_> {
         options: Options,
     ) -> Result<Loaded, Failure> {
         let host = self.lanes.host();
-        let (now, owners) = (host.now(), Some(host.owners()).filter(|_| host.lanes() > 1));
+        let (now, owners) = (host.now(), (host.lanes() > 1).then_some(host.owners()));
         let (mut loaded, mut progress) = (Loaded::default(), Progress::begin(host, bytes));
         let batch_bytes = self.lanes.batch_bytes();
         loop {

@@ -284,7 +284,7 @@ mod tests {
         }
         let off = settings(&[("alert-nodes", "0")]);
         for at in [100, 200] {
-            assert!(alerts.step(None, &silent(at, 9.0), &off).is_empty());
+            assert_eq!(alerts.step(None, &silent(at, 9.0), &off), []);
         }
         assert_eq!(alerts.states.iter().find(|it| it.name == "nodes").unwrap().value, None);
     }
@@ -295,7 +295,7 @@ mod tests {
         let rejected =
             |seconds: u64, count: f64| Reading::with(seconds * 1000, "rejected_connections", count);
         let (first, second) = (rejected(0, 3.0), rejected(5, 4.0));
-        assert!(alerts.step(None, &first, &settings(&[])).is_empty());
+        assert_eq!(alerts.step(None, &first, &settings(&[])), []);
         let changed = alerts.step(Some(&first), &second, &settings(&[]));
         assert_eq!(
             (changed.len(), changed[0].name, changed[0].value),

@@ -128,7 +128,7 @@ fn a_read_of_many_keys_counts_its_failures_and_ends_at_a_denial() {
     connection.send(&wire("get a b c|"));
     assert_eq!(connection.reply("-CLUSTERDOWN|-NOPERM no|$1|v|"), "SERVER_ERROR NOPERM no|");
     assert_eq!([(); 2].map(|()| connection.translator.take_failed_reads()), [1, 0]);
-    assert!(connection.send(&wire("flush_all|")).is_empty());
+    assert_eq!(connection.send(&wire("flush_all|")).len(), 0);
 }
 
 #[test]

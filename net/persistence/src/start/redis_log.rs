@@ -119,7 +119,7 @@ impl RedisLog {
 
     /// Notes that the stores have the keys of the log as it was listed, or newer ones.
     pub fn note_loaded(&self, listing: io::Result<Listing>) {
-        self.replaced.get_or_init(|| Some(listing.map(|it| it.text).unwrap_or_default()));
+        self.replaced.get_or_init(|| Some(listing.map_or_default(|it| it.text)));
     }
 
     /// Notes that the start has not loaded the log. It has no effect after `note_loaded`.
@@ -133,7 +133,7 @@ impl RedisLog {
             // A client has turned `appendonly` on, which in Redis too replaces the log with the present keys.
             let path = self.unloaded(journal)?.display();
             warn!("The new journal takes the place of {path}, which was not loaded and is now outdated.");
-            Some(self.list().map(|it| it.text).unwrap_or_default())
+            Some(self.list().map_or_default(|it| it.text))
         });
         if let Some(text) = replaced {
             journal.write_note(MARKER_FILE, text);

@@ -43,7 +43,7 @@ impl Connection {
                         .iter()
                         .map(|arg| arg.resolve(&input[..consumed], own).to_vec())
                         .collect();
-                    assert!(!command.is_empty());
+                    assert_ne!(command.len(), 0);
                     for arg in &args[args_before..] {
                         if let Arg::Blob(index) = arg {
                             assert!(own[*index as usize].len() >= BLOB_BYTES_MIN);

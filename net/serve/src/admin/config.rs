@@ -162,8 +162,7 @@ fn share_keyspace_events(state: &mut LaneState, id: ConnectionId, value: &[u8]) 
     if let Some(cluster_state) = &state.shared.cluster_state {
         cluster_state.set_keyspace_events(value);
     }
-    let mut lanes =
-        state.cluster.nodes.as_ref().map(|nodes| nodes.one_lane_each()).unwrap_or_default();
+    let mut lanes = state.cluster.nodes.as_ref().map_or_default(|nodes| nodes.one_lane_each());
     let Some(connection) = state.clients.connections.get(id).filter(|_| !lanes.is_empty()) else {
         return Step::Ask(Question::Refresh, finish_ok);
     };

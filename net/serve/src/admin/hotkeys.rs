@@ -342,7 +342,7 @@ impl LaneState {
 impl LaneMetrics {
     /// What this lane has counted.
     pub fn hot_keys(&self) -> Answer {
-        let counted = self.hot_keys.as_ref().map(|hot| hot.counted()).unwrap_or_default();
+        let counted = self.hot_keys.as_ref().map_or_default(|hot| hot.counted());
         Answer::HotKeys(Box::new(counted))
     }
 }

@@ -123,7 +123,7 @@ fn await_nodes(state: &mut LaneState, gather: u32, document: Document, version: 
     // Under protocol 3, other nodes can be asked only about the users.
     let nodes =
         state.cluster.nodes.as_ref().filter(|it| document == Document::Users || it.speaks(4));
-    let peers = nodes.map(|nodes| nodes.one_lane_each()).unwrap_or_default();
+    let peers = nodes.map_or_default(|nodes| nodes.one_lane_each());
     state.exchange.gathers.get(gather).remaining += peers.len() + 1;
     for peer in peers {
         state.exchange.mailer.post(peer, LaneMessage::AwaitDocument { gather, document, version });

@@ -314,7 +314,7 @@ impl LaneState {
 
     #[inline(never)]
     fn prefetch_members(&self, batch: &Batch, ring: &Ring) {
-        let mut traces = SmallVec::<[Trace<'_>; BATCH_COMMANDS_MAX]>::new();
+        let mut traces = SmallVec::<Trace<'_>, BATCH_COMMANDS_MAX>::new();
         for named in &batch.keys {
             if let Some(trace) = self.trace(batch, named, ring) {
                 traces.push(trace);

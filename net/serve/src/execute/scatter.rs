@@ -16,14 +16,14 @@ impl LaneState {
     /// Sends one request per key-value pair.
     pub(super) fn scatter_pairs(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, args, .. } = *call;
-        let pairs = args.from(1).chunks_exact(2);
-        if pairs.clone().any(|pair| pair[0].len() > KEY_BYTES_MAX) {
+        let (pairs, _) = args.from(1).as_chunks::<2>();
+        if pairs.iter().any(|[key, _]| key.len() > KEY_BYTES_MAX) {
             return self.refuse(id, &CommandError::KeyTooLong);
         }
         let to = self.clients.reserve(id, false);
         let gather =
             self.exchange.begin_gather(to, Merge::BroadcastOk, options.version, pairs.len());
-        for (part, pair) in pairs.enumerate() {
+        for (part, pair) in pairs.iter().enumerate() {
             let key_of = self.store.key(options.database, pair[0]);
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Part { gather, part: part as u32 };

@@ -36,7 +36,7 @@ const UPKEEP_SHARES: usize = 250;
 /// The preemption interval of glommio, set so long that it never passes, because a lane yields by itself. glommio 0.9
 /// parks forever despite runnable tasks if a preemption is due before it has run any task. That would happen if the
 /// process or its core were paused for longer than the interval (`docs/decisions/lane-sleep.md`).
-const PREEMPTION: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+const PREEMPTION: Duration = Duration::from_hours(100 * 365 * 24);
 /// The sizes of the executor's own rings. They are small, because its reactor is never polled.
 const EXECUTOR_RING_DEPTH: usize = 16;
 const EXECUTOR_IO_BYTES: usize = 64 << 10;

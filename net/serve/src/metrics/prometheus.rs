@@ -95,7 +95,7 @@ pub fn page(facts: &Facts<'_>) -> String {
 fn value_of(metric: &Metric, lines: &[Line]) -> String {
     let mut fields = lines.iter().flat_map(|line| &line.fields);
     let found = fields.find(|field| std::ptr::eq(field.metric, metric));
-    found.map(|field| field.value.to_string()).unwrap_or_default()
+    found.map_or_default(|field| field.value.to_string())
 }
 
 /// One metric: its head, and a sample for each of what its section has lines for.

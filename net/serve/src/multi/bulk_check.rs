@@ -38,7 +38,7 @@ impl BulkCheck {
     ) -> Option<Result<(), Denial>> {
         loop {
             let end = command.args.len().min(self.next + ARGS_PER_TIME_CHECK);
-            let words: SmallVec<[&[u8]; 2 * ARGS_PER_TIME_CHECK]> =
+            let words: SmallVec<&[u8], { 2 * ARGS_PER_TIME_CHECK }> =
                 (0..1).chain(self.next..end).map(|at| command.arg(at)).collect();
             match self.user.check_selector(self.selector, spec, &words, database) {
                 Ok(()) if end == command.args.len() => return Some(Ok(())),

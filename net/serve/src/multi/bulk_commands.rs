@@ -106,7 +106,7 @@ impl BulkCommand {
     }
 
     /// Returns the command's name and the arguments for the key with index `number`.
-    pub(super) fn arguments_for_key(&self, number: usize) -> SmallVec<[&[u8]; 3]> {
+    pub(super) fn arguments_for_key(&self, number: usize) -> SmallVec<&[u8], 3> {
         let first = 1 + number * self.step();
         (0..1).chain(first..first + self.step()).map(|at| self.command.arg(at)).collect()
     }

@@ -171,7 +171,7 @@ impl Carrier {
 
     /// Forgets a shared link, and resets its channels. Returns whether it had any.
     pub fn on_lost(&mut self, to: Member, mailer: &mut Mailer) -> bool {
-        let channels = self.links.remove(&to).map(|it| it.channels).unwrap_or_default();
+        let channels = self.links.remove(&to).map_or_default(|it| it.channels);
         for address in channels.values().copied() {
             self.delivery.pass(Carried { address, content: Content::Reset, flow: None }, mailer);
         }

@@ -90,7 +90,7 @@ impl Cluster {
             let address = Address { host: format!("host{}", node.0), ..Address::default() };
             let facts =
                 NodeFacts { start, lanes: 1, weight: 1, standing: Standing::Serves, address };
-            assert!(topology.apply(&Entry::Node { node, facts }).is_empty());
+            assert_eq!(topology.apply(&Entry::Node { node, facts }), []);
         }
         let (table, peers, mailer) = (Table::new(HERE), Peers::new(1), Mailer::new(HERE, 1));
         let mut cluster = Self { table, peers, mailer, topology };

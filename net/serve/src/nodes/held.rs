@@ -425,7 +425,7 @@ pub fn returning(work: Work, table: &Table, is_late: bool) -> LaneMessage {
 fn forwarding(work: Work, since: Millis, router: Router<'_>) -> LaneMessage {
     match work {
         Work::Request(mut parcel) => {
-            parcel.held_since = Some(since).filter(|_| blocking::timeout(&parcel).is_none());
+            parcel.held_since = blocking::timeout(&parcel).is_none().then_some(since);
             router.stamp(&mut parcel);
             LaneMessage::Requests(parcel)
         }
@@ -483,7 +483,7 @@ mod tests {
         held.hold(HERE, request(&format!("GET {key}")), START);
         let returned = Returned { version: 1, is_late: false };
         assert!(held.on_returned(HERE, request(&format!("INCR {key}")), returned, START).is_none());
-        assert!(route(&mut held, &mut cluster, 10, false).is_empty());
+        assert_eq!(route(&mut held, &mut cluster, 10, false).len(), 0);
         cluster.table.set_lease(true);
         assert_eq!(route(&mut held, &mut cluster, 20, false), ["run incr", "run get"]);
     }
@@ -511,9 +511,9 @@ mod tests {
             Work::Broadcast(Box::new(Broadcast { to, spec, options, args, since: None })),
             START,
         );
-        assert!(route(&mut held, &mut cluster, 0, false).is_empty());
+        assert_eq!(route(&mut held, &mut cluster, 0, false).len(), 0);
         cluster.move_shard(shard, member(0));
-        assert!(route(&mut held, &mut cluster, HELD_MS_MAX, false).is_empty());
+        assert_eq!(route(&mut held, &mut cluster, HELD_MS_MAX, false).len(), 0);
         assert_eq!(route(&mut held, &mut cluster, 2 * HELD_MS_MAX, false).len(), 1);
         assert_eq!(held.timeouts(), 1);
     }
@@ -524,7 +524,7 @@ mod tests {
         for line in [format!("GET {key}"), format!("BLPOP {key} 0"), format!("BRPOP {key} 6")] {
             held.hold(HERE, request(&line), START);
         }
-        assert!(route(&mut held, &mut cluster, HELD_MS_MAX - 1, false).is_empty());
+        assert_eq!(route(&mut held, &mut cluster, HELD_MS_MAX - 1, false).len(), 0);
         assert_eq!(route(&mut held, &mut cluster, HELD_MS_MAX, false), ["fail get Down"]);
         assert_eq!(route(&mut held, &mut cluster, 6000, false), ["time out brpop"]);
         assert_eq!((held.count(), held.timeouts()), (1, 1));
@@ -559,7 +559,7 @@ mod tests {
         let mut sent = parcel(&[(1, &format!("BLPOP {key} 0"))]);
         sent.requests[0].epoch = cluster.table.shard_epoch(shard_of(&key));
         held.hold(PEER, Work::Request(sent), START);
-        assert!(route(&mut held, &mut cluster, 10, false).is_empty());
+        assert_eq!(route(&mut held, &mut cluster, 10, false).len(), 0);
         assert_eq!(route(&mut held, &mut cluster, HELD_MS_MAX, false), ["return blpop late=true"]);
     }
 }

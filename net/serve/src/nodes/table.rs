@@ -63,7 +63,7 @@ impl Table {
 
     /// The writes that may have been lost on the way to this table.
     pub fn writes_at_risk(&self, new: &Published) -> AtRisk {
-        self.published.as_ref().map(|old| at_risk::between(old, new)).unwrap_or_default()
+        self.published.as_ref().map_or_default(|old| at_risk::between(old, new))
     }
 
     /// Adopts a new table, numbers its lanes, and asks former primaries to return this lane's work. Returns whether
@@ -238,7 +238,7 @@ impl Table {
     }
 
     pub fn failure_timeout(&self) -> FailureTimeout {
-        self.topology().map(Topology::failure_timeout).unwrap_or_default()
+        self.topology().map_or_default(Topology::failure_timeout)
     }
 
     /// Returns the epoch of a slot's shard.

@@ -171,7 +171,7 @@ impl Transport {
     }
 
     fn take_unsent(&mut self, to: LaneId) -> VecDeque<LaneMessage> {
-        self.peers.get_mut(to).map(|peer| peer.connectivity.take_unsent()).unwrap_or_default()
+        self.peers.get_mut(to).map_or_default(|peer| peer.connectivity.take_unsent())
     }
 
     /// Writes a message to a peer's request link, ahead of what waits in the mailer.
@@ -629,7 +629,7 @@ mod tests {
             let (mut transport, mut mailer) = dormant();
             open(&mut transport, &mut mailer);
             transport.offer_to_close(PEER, false, NOW);
-            assert!(send(&mut transport, &mut mailer, "INCR k").is_empty());
+            assert_eq!(send(&mut transport, &mut mailer, "INCR k").len(), 0);
             let outputs = transport.on_close_response(PEER, agrees, false, &mut mailer, NOW);
             assert_eq!(describe(outputs), expected);
             assert_eq!(transport.traffic.sent, sent);

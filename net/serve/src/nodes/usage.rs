@@ -52,7 +52,7 @@ impl UsageReporter {
             primary_bytes: store.primary_bytes(),
             unevictable_bytes: store.unevictable_bytes(),
             lag_ms: replicas.map_or(0, |it| it.lag_ms(now)),
-            behind: replicas.map(|it| it.behind(now)).unwrap_or_default(),
+            behind: replicas.map_or_default(|it| it.behind(now)),
             waits: BTreeMap::new(),
             work: reads_of(store),
             misses_primary: has_primary_among(topology, &missing),

@@ -444,7 +444,7 @@ fn read_request<'a>(
     }
     let mark = flags.has(RequestFlags::TRACKED).then(|| Mark::read(from)).transpose()?;
     let epoch = Wire::read(from)?;
-    let mut words: SmallVec<[&[u8]; 8]> = SmallVec::new();
+    let mut words: SmallVec<&[u8], 8> = SmallVec::new();
     let word_count = u32::read(from)?;
     let length = match word_count & LONG_COUNT {
         LONG_COUNT => {

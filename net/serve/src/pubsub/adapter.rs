@@ -35,7 +35,7 @@ pub struct ConnectionSink<'a> {
     budget: &'a ClientBudget,
     /// The hard output limit of subscribers, or 0 for none.
     hard_bytes: u64,
-    over_limit: SmallVec<[ConnectionId; 4]>,
+    over_limit: SmallVec<ConnectionId, 4>,
     dropped: &'a mut u64,
 }
 

@@ -103,7 +103,7 @@ impl SharedRegionStatus {
     pub fn report(&self, lane: LaneId, status: LaneStatus) {
         let mut last = lock(&self.lanes[lane.index()]);
         for LinkStatus { region, counts, .. } in &status.links {
-            let before = last.link(region).map(|link| link.counts).unwrap_or_default();
+            let before = last.link(region).map_or_default(|link| link.counts);
             self.conflicts
                 .fetch_add(counts.conflicts.saturating_sub(before.conflicts), Ordering::Relaxed);
             self.resets.fetch_add(counts.resets.saturating_sub(before.resets), Ordering::Relaxed);

@@ -53,7 +53,7 @@ impl StreamQueues {
     }
 
     pub fn pop(&self, lane: LaneId) -> Option<Queued> {
-        let queue = Some(&self.queues[lane.index()]).filter(|_| self.has_messages(lane))?;
+        let queue = self.has_messages(lane).then_some(&self.queues[lane.index()])?;
         let queued = queue.channel.1.try_recv().ok()?;
         queue.bytes.fetch_sub(queued.1.bytes(), Ordering::AcqRel);
         Some(queued)

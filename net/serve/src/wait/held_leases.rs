@@ -123,7 +123,7 @@ impl HeldLeases {
 
     /// Takes the lanes at which the connection, which is closing, may still hold leases.
     pub(super) fn take_lanes(&mut self, now: Millis) -> BTreeSet<LaneId> {
-        self.known.take().filter(|known| known.until > now).map(|it| it.lanes).unwrap_or_default()
+        self.known.take().filter(|known| known.until > now).map_or_default(|it| it.lanes)
     }
 }
 

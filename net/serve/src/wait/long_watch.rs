@@ -65,7 +65,7 @@ impl LongWatches {
     /// Returns the next scheduled round. It has no keys if its command has been cancelled.
     pub fn next_round(&mut self) -> Option<Round> {
         let (id, to) = self.due.pop_front()?;
-        let keys = self.unsent.get_mut(&id).map(LongWatch::next_round).unwrap_or_default();
+        let keys = self.unsent.get_mut(&id).map_or_default(LongWatch::next_round);
         if keys.len() < KEYS_PER_ROUND {
             self.cancel(id);
         }

@@ -37,7 +37,7 @@ struct Marks {
     client: Client,
     keys: BTreeSet<KeyId>,
     /// The distinct slots of the keys, in ascending order.
-    slots: SmallVec<[Slot; 8]>,
+    slots: SmallVec<Slot, 8>,
     first_expiry: Soonest,
     /// The keys that an invalidation of tags may end without a write.
     tagged: BTreeSet<KeyId>,

@@ -125,7 +125,7 @@ fn parse_class(words: &[String]) -> Result<Class, String> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     Class::parse(&words).map_err(|reason| match words[..] {
         // The value is not shown, because it may be a URL with a password.
-        [_, _, ref options @ ..] if options.chunks_exact(2).any(is_bad_origin) => {
+        [_, _, ref options @ ..] if options.as_chunks::<2>().0.iter().any(is_bad_origin) => {
             "the class option origin takes the name of an origin, which has its own definition"
                 .to_owned()
         }
@@ -134,7 +134,7 @@ fn parse_class(words: &[String]) -> Result<Class, String> {
     })
 }
 
-fn is_bad_origin(pair: &[&str]) -> bool {
+fn is_bad_origin(pair: &[&str; 2]) -> bool {
     pair[0].eq_ignore_ascii_case(ORIGIN) && check_name(ORIGIN, pair[1]).is_err()
 }
 

@@ -26,7 +26,7 @@ impl RegionCredentials {
     /// Takes each value from the region's definition, or else from the settings for all links.
     pub(crate) fn of(region: &str, values: &Values) -> Self {
         let defined = values.definitions.other_regions.iter().find(|it| *it.name == *region);
-        let own = defined.map(|it| it.credentials.clone()).unwrap_or_default();
+        let own = defined.map_or_default(|it| it.credentials.clone());
         let password = own.password.map(|it| it.reveal().to_owned());
         let text = |own: Option<String>, id| {
             Some(own.unwrap_or_else(|| values.text(id).to_owned())).filter(|it| !it.is_empty())

@@ -29,7 +29,7 @@ impl Settings {
         // Loading the file must not give one node's `requirepass` to the whole cluster.
         let has_default = !values.is_in_cluster() || table.shares_default || table.declares_default;
         let users = table.current.iter().filter(|user| has_default || user.id() != UserId::DEFAULT);
-        let text: Vec<u8> = users.flat_map(|user| user.line().into_iter().chain([b'\n'])).collect();
+        let text: Vec<u8> = users.flat_map(|user| user.line().into_iter().chain(*b"\n")).collect();
         write_in_place(&path, &text).map_err(|error| {
             format!("There was an error trying to save the ACLs to '{}': {error}", path.display())
         })

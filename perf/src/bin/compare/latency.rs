@@ -134,7 +134,7 @@ fn table(curves: &[Curve]) -> String {
         (0..).map_while(|row| Some((row, curves.iter().find_map(|it| it.points.get(row))?)))
     {
         let cell = |it: &Point| [it.p50_us, it.p99_us].map(human_us);
-        let cells = curves.iter().flat_map(|it| it.points.get(row).map(cell).unwrap_or_default());
+        let cells = curves.iter().flat_map(|it| it.points.get(row).map_or_default(cell));
         table.row([point.per_second.to_string()].into_iter().chain(cells));
     }
     table.markdown()

@@ -168,7 +168,7 @@ pub(crate) fn queue_invalidation(
     is_new: bool,
 ) -> Position {
     keep_record(store, first_shard(), &marker(dot));
-    broadcast_of(store).map(|it| it.push(Item { target, dot, is_new })).unwrap_or_default()
+    broadcast_of(store).map_or_default(|it| it.push(Item { target, dot, is_new }))
 }
 
 pub(crate) fn broadcast_of(store: &mut impl Host) -> Option<&mut Broadcast> {

@@ -203,7 +203,10 @@ fn a_cold_long_value_is_read_and_then_decompressed_for_one_ticket() {
             assert!(store.has_decompression_work());
             store.decompress_fetched();
         }
-        assert!(get(&mut store, "a:x").as_ref() == (!is_removed).then_some(&text));
+        assert!(
+            get(&mut store, "a:x").as_ref() == (!is_removed).then_some(&text),
+            "the value differs"
+        );
         store.release_ticket(ticket);
         assert!(!store.is_cold(&key) && is_compressed(&store, "a:x") != is_removed);
         assert_eq!(store.compression.reads().bytes(), 0);

@@ -88,7 +88,7 @@ impl World {
         let lent = self.primary.check_out(&key);
         self.scratch.give_back(&key, lent);
         self.background();
-        assert!(get(&mut self.scratch, name).as_ref() == self.model.get(name));
+        assert!(get(&mut self.scratch, name).as_ref() == self.model.get(name), "the value differs");
         match self.rng.u8(..3) {
             0 => {
                 set(&mut self.scratch, name, &text);

@@ -102,7 +102,7 @@ fn ten_times_the_memory_is_loaded_and_hot_keys_stay_in_memory() {
                     .all(|it| !store.is_cold(&store.key(Database(0), name(it).as_bytes())))
             );
         }
-        assert!(saved_contents(&host) == writer.expected());
+        assert!(saved_contents(&host) == writer.expected(), "the contents differ");
     }
 }
 
@@ -145,7 +145,7 @@ fn keys_are_left_out_only_once_memory_and_file_are_full() {
 fn no_key_is_left_out_under_noeviction() {
     let (mut writer, small) = (edited(0), host(1, Policy::NoEviction, 4 << 20));
     writer.load(&small).unwrap();
-    assert!(saved_contents(&small) == writer.expected());
+    assert!(saved_contents(&small) == writer.expected(), "the contents differ");
     let failing = host(1, Policy::NoEviction, FILE_BYTES);
     failing.set_faults(DiskFaults { read_errors: 0.1, ..DiskFaults::default() });
     assert!(

@@ -197,7 +197,7 @@ impl Host for Threads {
     }
 
     fn run(&self, lane: LaneId, task: Task) -> Result<(), Stopped> {
-        if self.tasks_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
+        if self.tasks_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
             let (queue, unfinished) = &self.queues[lane.index()];
             self.most_tasks.fetch_max(unfinished.fetch_add(1, Relaxed) + 1, Relaxed);
             queue.send(task).map_err(|_| Stopped)?;

@@ -53,7 +53,7 @@ fn change_value(store: &mut Store, random: &mut Rng) {
     match kind {
         0 => change_list(store, &key, &text, random),
         1 => {
-            let expiry = Some(Due::after(random.u64(1..999), NOW)).filter(|_| random.u8(..50) == 0);
+            let expiry = (random.u8(..50) == 0).then_some(Due::after(random.u64(1..999), NOW));
             let edited = store.edit::<Hash, _>(&key, 0, |hash| {
                 if removes {
                     hash.remove(&text);
@@ -180,7 +180,7 @@ fn the_long_values_of_several_lanes_do_not_mix() {
     let element = |number: u32| format!("{number:01000}").into_bytes();
     let lane = |lane: u8| {
         let mut store = new_store();
-        let names = [b'l', b't'].map(|kind| [kind, lane]);
+        let names = b"lt".map(|kind| [kind, lane]);
         let [list, text] = names.each_ref().map(|name| store.key(Database(lane), name));
         for element in (0..2000).map(element) {
             store.edit::<List, _>(&list, 0, |it| it.push(End::Back, &element)).unwrap();
@@ -192,5 +192,5 @@ fn the_long_values_of_several_lanes_do_not_mix() {
     let expected: Contents = stores.iter().flat_map(|it| contents(it, true)).collect();
     let options = Options { compresses: false, ..options() };
     assert_eq!(write_stores(&Lanes::of(stores), &file, &options).unwrap(), 6);
-    assert!(contents(&load(&file).0, true) == expected);
+    assert!(contents(&load(&file).0, true) == expected, "the contents differ");
 }

@@ -343,7 +343,7 @@ fn empty_table_of(nodes: &[u16]) -> Topology {
             Address { host: format!("host{}", node.0), lane_port: 7000, ..Address::default() };
         let facts =
             NodeFacts { start, lanes: *lanes, weight: 1, standing: Standing::Serves, address };
-        assert!(table.apply(&Entry::Node { node, facts }).is_empty());
+        assert_eq!(table.apply(&Entry::Node { node, facts }), []);
     }
     table
 }
@@ -358,6 +358,6 @@ fn table_of(nodes: &[u16]) -> Topology {
         RowChange { shard, version: Version(0), step }
     };
     let rows = Shard::all().zip(lanes.cycle()).map(begin).collect();
-    assert!(table.apply(&Entry::Rows(rows)).is_empty());
+    assert_eq!(table.apply(&Entry::Rows(rows)), []);
     table
 }

@@ -57,10 +57,7 @@ impl Lane {
         let _ = socket2::SockRef::from(&link.socket).set_tcp_nodelay(true);
         if link.carries == Carries::Shards {
             let topology = self.state.cluster.nodes.as_ref().and_then(|nodes| nodes.topology());
-            end_when_unacknowledged(
-                &link,
-                topology.map(Topology::failure_timeout).unwrap_or_default(),
-            );
+            end_when_unacknowledged(&link, topology.map_or_default(Topology::failure_timeout));
         }
         let descriptor = link.socket.as_raw_fd();
         let Some((id, replaced)) = self.state.add_link(link) else { return };

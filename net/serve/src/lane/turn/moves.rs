@@ -37,9 +37,10 @@ pub(super) struct Moves {
 }
 
 /// The number of main-port connections of each lane, and the number of lanes in use.
-fn connection_counts(state: &LaneState) -> (SmallVec<[usize; 32]>, usize) {
+fn connection_counts(state: &LaneState) -> (SmallVec<usize, 32>, usize) {
     let counts = state.shared.lines.iter().map(|it| it.main_connections.load(Ordering::Relaxed));
-    let (counts, consolidation): (SmallVec<_>, _) = (counts.collect(), &state.shared.consolidation);
+    let (counts, consolidation): (SmallVec<_, _>, _) =
+        (counts.collect(), &state.shared.consolidation);
     if !state.light_load.consolidates() {
         return (counts, state.shared.lanes());
     }

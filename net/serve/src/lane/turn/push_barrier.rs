@@ -29,7 +29,7 @@ use super::sources::Arrival;
 use crate::lane::state::LaneState;
 
 /// The watermark of each other lane: the position in its mailbox up to which it has announced messages for this lane.
-type Watermarks = SmallVec<[Watermark; 16]>;
+type Watermarks = SmallVec<Watermark, 16>;
 
 /// A view of the pushes that are in flight to a lane.
 trait PushesInFlight {

@@ -82,11 +82,11 @@ fn uptime(facts: &Facts<'_>) -> u64 {
 }
 
 fn program() -> String {
-    std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default()
+    std::env::current_exe().map_or_default(|path| path.display().to_string())
 }
 
 fn file(facts: &Facts<'_>) -> String {
-    facts.settings.path().map(|path| path.display().to_string()).unwrap_or_default()
+    facts.settings.path().map_or_default(|path| path.display().to_string())
 }
 
 pub const REPLICATION: &[Metric] = metrics! {

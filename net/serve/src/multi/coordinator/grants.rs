@@ -81,7 +81,7 @@ pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, c
     let ColdGrant { mut hold, is_refused } = cold;
     let (cold_values, cold_bytes) = (hold.values(), hold.bytes());
     let touched = request.watch.is_some_and(|watch| state.is_watch_touched(watch, true));
-    let ready = request.waiter.map(|number| state.ready_keys(number)).unwrap_or_default();
+    let ready = request.waiter.map_or_default(|number| state.ready_keys(number));
     if !touched {
         export_entries(state, &mut request.keys, request.now);
     }

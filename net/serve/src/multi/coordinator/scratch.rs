@@ -476,7 +476,7 @@ impl LaneState {
 /// Puts the entries that have arrived into the scratch store.
 fn load_entries(coordinator: &mut Coordinator, scratch: &mut Scratch) {
     let listed = coordinator.groups.iter().flat_map(|group| group.keys.listed());
-    let arrived: SmallVec<[_; 8]> =
+    let arrived: SmallVec<_, 8> =
         listed.filter(|it| it.has_entry()).map(|it| (it.slot, it.hash)).collect();
     scratch.store.fetch_rest(&mut Asked::default(), &arrived, |key| *key);
     for group in &mut coordinator.groups {

@@ -21,7 +21,7 @@ use crate::regions::adapter as regions;
 use crate::replies::owner;
 
 /// The slots of the keys that one command has claimed.
-type ClaimedSlots = SmallVec<[Slot; 16]>;
+type ClaimedSlots = SmallVec<Slot, 16>;
 
 /// Sends a lock request. One for this lane also waits for its sequence number, unless commands are not ordered across
 /// lanes. In that case they lock only slots of their own lane.
@@ -49,7 +49,7 @@ impl LaneState {
         // slot's outbox.
         let may_share = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
         let (is_late, waiter) = (request.ask == Ask::TakeLate, request.waiter);
-        let woken = waiter.map(|it| self.watchers.blocked.woken_slots(it)).unwrap_or_default();
+        let woken = waiter.map_or_default(|it| self.watchers.blocked.woken_slots(it));
         let is_woken_at = |slot| woken.binary_search(&slot).is_ok();
         if let Some(request) = self.tasks.locks.acquire(from, request, may_share, is_woken_at) {
             self.grant(from, request);
@@ -335,7 +335,7 @@ fn slots_of(state: &LaneState, waiter: &Waiter) -> Slots {
     match waiter {
         Waiter::Request(_, parcel) => add_slots(state, parcel, &mut slots),
         Waiter::RemoteTransaction(_, transaction) => {
-            slots.extend_from_slice(state.watchers.watches.slots_of(transaction.watch));
+            slots.extend_from_slice_copy(state.watchers.watches.slots_of(transaction.watch));
             add_slots(state, &transaction.commands, &mut slots);
         }
         Waiter::Watch(_, request) => slots.extend(request.keys.iter().map(|key| Slot::of(key))),

@@ -224,7 +224,7 @@ impl LaneState {
         let mut words: Slices<'_> = args.iter().map(|arg| &arg[..]).collect();
         if spec.merge == Merge::Cursor {
             // The default is inserted right after the cursor, so that a later COUNT of the script overrides it.
-            words.insert_from_slice(2, &[b"COUNT", SCAN_COUNT_DEFAULT]);
+            words.insert_from_slice_copy(2, &[b"COUNT", SCAN_COUNT_DEFAULT]);
         }
         let words = Args::new(&words, &args);
         let lanes = self.shared.lanes();

@@ -41,11 +41,8 @@ fn publish(state: &mut LaneState) {
     else {
         return;
     };
-    let rows = nodes
-        .replicas()
-        .filter(|it| it.is_lagging())
-        .map(|it| *it.lagging_rows())
-        .unwrap_or_default();
+    let rows =
+        nodes.replicas().filter(|it| it.is_lagging()).map_or_default(|it| *it.lagging_rows());
     let shards = if nodes.is_single() && !rows.is_empty() { ShardSet::ALL } else { rows };
     let before = state.cluster.lag.publish(state.lane, shards, cluster_state.lag());
     if before == shards {

@@ -38,8 +38,8 @@ impl LaneState {
         nodes
             .transport
             .set_holds_replies(self.storage.disk.holds_replies() || self.storage.disk.is_broken());
-        let waiting: SmallVec<[LaneId; 16]> =
-            SmallVec::from_slice(self.exchange.mailer.remote_recipients());
+        let waiting: SmallVec<LaneId, 16> =
+            SmallVec::from(self.exchange.mailer.remote_recipients());
         for peer in waiting {
             let Some(nodes) = &mut self.cluster.nodes else { return };
             let version = self.config.live.users.version();

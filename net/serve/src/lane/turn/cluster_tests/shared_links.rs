@@ -102,7 +102,7 @@ fn a_stalled_lane_holds_up_a_large_value_at_each_limit_and_gets_all_of_it() {
     }
     assert!(world.links(stalled).waiting_bytes() > 0 && world.read_replies(client).is_empty());
     world.run_until_idle();
-    assert!(world.read_replies(client).pop() == Some(value));
+    assert!(world.read_replies(client).pop() == Some(value), "the value differs");
 }
 
 #[test]

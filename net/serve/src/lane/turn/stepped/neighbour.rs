@@ -223,7 +223,7 @@ impl Neighbour {
             is_its.then_some(RowChange { shard, version: row.version, step })
         };
         let begun: Vec<RowChange> = self.nodes.table.rows().filter_map(its).collect();
-        assert!(self.nodes.table.apply(&Entry::Rows(begun)).is_empty());
+        assert_eq!(self.nodes.table.apply(&Entry::Rows(begun)), []);
         // The peer's frames may have named any table version, so publish the highest one.
         self.nodes.version = u64::MAX - 1;
         self.nodes.publish();

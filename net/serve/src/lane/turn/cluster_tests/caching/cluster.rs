@@ -75,7 +75,7 @@ impl Cluster {
             Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed: 1 }),
             Entry::Classes(ClassesChange::new(0, classes.encode().into()).unwrap()),
         ] {
-            assert!(nodes.table.apply(&entry).is_empty());
+            assert_eq!(nodes.table.apply(&entry), []);
         }
         nodes.publish();
         let shown = [nodes.version; NODES];

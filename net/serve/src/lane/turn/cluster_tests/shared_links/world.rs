@@ -90,7 +90,7 @@ impl World {
     /// Raises the protocol in the table, without publishing the table to any node yet.
     pub fn raise_protocol(&mut self, protocol: u16) {
         let upgrade = Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed: 1 });
-        assert!(self.nodes.table.apply(&upgrade).is_empty());
+        assert_eq!(self.nodes.table.apply(&upgrade), []);
         self.nodes.version += 1;
     }
 
