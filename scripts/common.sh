@@ -74,7 +74,7 @@ build_server() {
 
 # Zig is a C compiler and linker that knows the symbols of every version of glibc.
 install_zig() {
-    local wanted="ziglang==0.17.1 cargo-zigbuild==0.24.1" environment=$tools/zig
+    local wanted="ziglang==0.17.1 cargo-zigbuild==0.25.1" environment=$tools/zig
     if [ "$(cat "$environment/installed" 2>/dev/null)" != "$wanted" ]; then
         say "installing the linker for old versions of glibc"
         python3 -m venv --clear "$environment"

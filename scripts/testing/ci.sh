@@ -96,7 +96,7 @@ stage_libraries() {
 # Lints shell, Python and JavaScript, and type-checks the Python that is not a test.
 stage_lint() {
     need shellcheck:shellcheck
-    from_pypi lint ruff==0.17.7 mypy==2.5.0 && from_npm tests/clients/node || return 1
+    from_pypi lint ruff==0.17.9 mypy==2.5.0 && from_npm tests/clients/node || return 1
     local python=(tests/{containers,hosts,libraries,packages,python,upgrade} clients/python packaging perf/{programs,publish}) bin=$tools/lint/bin
     shellcheck --external-sources --check-sourced --source-path=scripts --severity=warning \
         .ci/run scripts/{chaos,cluster,package,release,run,soak,test,testing/rust{c,doc}} \

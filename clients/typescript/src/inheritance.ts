@@ -23,8 +23,6 @@ export class Heir {
       return await storage.run(this, async () => await compute())
     } finally {
       running.delete(this)
-      // In Node.js 20, a storage that is enabled slows every promise of the process.
-      if (!running.size) storage.disable()
     }
   }
 

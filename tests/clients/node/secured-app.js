@@ -3,8 +3,7 @@
 import fs from 'node:fs'
 import readline from 'node:readline'
 import { Cluster, Redis } from 'ioredis'
-// node-redis 5.10 does not look for the new primary when it cannot reach the old one.
-import { createClient, createCluster } from 'node-redis-6'
+import { createClient, createCluster } from 'redis'
 
 const { library, isCluster, ports, files, login } = JSON.parse(process.argv[2])
 const tls = Object.fromEntries(Object.entries(files).map(([name, path]) => [name, fs.readFileSync(path)]))

@@ -6,8 +6,8 @@ import path from 'node:path'
 import { after, before, test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { Redis } from 'ioredis'
-import { createSentinel as createSentinel6 } from 'node-redis-6'
-import { createSentinel as createSentinel5 } from 'redis'
+import { createSentinel as createSentinel6 } from 'redis'
+import { createSentinel as createSentinel5 } from 'node-redis-5'
 import { freePort, start } from './server.js'
 
 const ROLE = 8

@@ -6,8 +6,7 @@ import http from 'node:http'
 import { setTimeout } from 'node:timers/promises'
 import { createAdapter, createShardedAdapter } from '@socket.io/redis-adapter'
 import { createAdapter as createStreamsAdapter } from '@socket.io/redis-streams-adapter'
-// From 5.8.2 until 6, ioredis fails with any server if it subscribes during its handshake: https://github.com/redis/ioredis/issues/2037
-import { Cluster } from 'ioredis-for-socket-io'
+import { Cluster } from 'ioredis'
 import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 

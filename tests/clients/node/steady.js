@@ -1,5 +1,5 @@
 // The steady programs of ioredis and node-redis. tests/python/support/steady.py says what they do.
-// The first argument is the package: ioredis, redis or node-redis-6.
+// The first argument is the package: ioredis, ioredis-5, redis or node-redis-5.
 import assert from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 
@@ -8,6 +8,7 @@ const PAUSE_MS = 200
 const [name, mode, list, password] = process.argv.slice(2)
 const addresses = list.split(',').map(text => text.split(':')).map(([host, port]) => ({ host, port: Number(port) }))
 const library = await import(name)
+const isIoredis = name.startsWith('ioredis')
 
 function ioredis () {
   if (mode === 'plain') return new library.Redis({ ...addresses[0], password })
@@ -30,16 +31,16 @@ async function write () {
 const read = async () => assert.equal(await client.get('key:0'), 'value')
 const succeed = () => console.log('ok')
 
-const client = name === 'ioredis' ? ioredis() : nodeRedis()
+const client = isIoredis ? ioredis() : nodeRedis()
 // Both libraries report each failed attempt to connect, and require a listener for that.
 client.on('error', error => console.error(String(error)))
-if (name !== 'ioredis') await client.connect()
+if (!isIoredis) await client.connect()
 
 if (mode !== 'subscriber') {
   for (;; await setTimeout(PAUSE_MS)) {
     await (mode === 'replica' ? read() : write()).then(succeed, error => console.log(`error ${error}`))
   }
-} else if (name === 'ioredis') {
+} else if (isIoredis) {
   await client.on('message', succeed).subscribe('news')
 } else {
   await client.subscribe('news', succeed)

@@ -33,8 +33,9 @@ GAP_SECONDS = 1
 CLIENTS = {
     "redis-py": [sys.executable, "python/clients/steady_client.py"],
     "ioredis": ["node", "clients/node/steady.js", "ioredis"],
-    "node-redis 5": ["node", "clients/node/steady.js", "redis"],
-    "node-redis 6": ["node", "clients/node/steady.js", "node-redis-6"],
+    "ioredis 5": ["node", "clients/node/steady.js", "ioredis-5"],
+    "node-redis 5": ["node", "clients/node/steady.js", "node-redis-5"],
+    "node-redis 6": ["node", "clients/node/steady.js", "redis"],
     # `scripts/test long clients` builds these two.
     "go-redis": [str(TARGET / "clients" / "go-redis-steady")],
     "redis-rs": [str(TARGET / "clients" / "debug" / "steady")],
