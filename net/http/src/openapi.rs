@@ -4,7 +4,7 @@
 use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{ContentBuilder, Ref, RefOr, ResponseBuilder, Schema};
-use utoipa::{Modify, OpenApi, ToSchema};
+use utoipa::{Modify, OpenApi, PartialSchema, ToSchema};
 
 use crate::problem::CONTENT;
 use crate::{cache, cluster, health, observe};
@@ -68,6 +68,15 @@ impl Modify for Common {
             }
         }
     }
+}
+
+/// The schema of `consistency_level` in a body. With utoipa's option `default`, it would also have to be an object.
+pub fn level_with_default() -> RefOr<Schema> {
+    let mut schema = cache::Level::schema();
+    if let RefOr::T(Schema::Object(level)) = &mut schema {
+        level.default = Some("async".into());
+    }
+    schema
 }
 
 /// Restricts the objects that represent this enum to one member.

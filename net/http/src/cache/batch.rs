@@ -49,7 +49,7 @@ enum Each {
 struct Key {
     key: String,
     #[serde(default)]
-    #[cfg_attr(test, schema(inline, default = "async"))]
+    #[cfg_attr(test, schema(schema_with = crate::openapi::level_with_default))]
     consistency_level: Level,
 }
 
@@ -66,7 +66,7 @@ struct Growing {
     #[cfg_attr(test, schema(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64))]
     ttl: Option<Ttl>,
     #[serde(default)]
-    #[cfg_attr(test, schema(inline, default = "async"))]
+    #[cfg_attr(test, schema(schema_with = crate::openapi::level_with_default))]
     consistency_level: Level,
 }
 

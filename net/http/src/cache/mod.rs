@@ -44,6 +44,8 @@ pub use invalidate::__path_invalidate;
 #[cfg(test)]
 pub use locks::{__path_lock, __path_renew_lock, __path_unlock};
 #[cfg(test)]
+pub use operation::Level;
+#[cfg(test)]
 pub use regions::__path_region_status;
 pub use regions::region_status_json;
 #[cfg(test)]

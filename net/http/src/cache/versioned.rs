@@ -56,7 +56,7 @@ pub struct Entry {
     #[cfg_attr(test, schema(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64))]
     pub ttl: Option<Ttl>,
     #[serde(default)]
-    #[cfg_attr(test, schema(inline, default = "async"))]
+    #[cfg_attr(test, schema(schema_with = crate::openapi::level_with_default))]
     pub consistency_level: Level,
 }
 
