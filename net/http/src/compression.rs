@@ -6,6 +6,7 @@ use std::future::ready;
 use axum::body::Body;
 use axum::http::header::ACCEPT_ENCODING;
 use axum::http::{HeaderMap, HeaderValue, Request};
+use axum::middleware::Next;
 use axum::response::Response;
 use tower::{Layer, ServiceExt, service_fn};
 use tower_http::compression::CompressionLayer;
@@ -15,8 +16,10 @@ use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove
 const COMPRESSED_BYTES_MIN: u64 = 1024;
 const NEVER_COMPRESSED: &str = "application/octet-stream";
 
-pub fn layer() -> CompressionLayer<impl Predicate> {
-    CompressionLayer::new().compress_when(predicate())
+/// The middleware for the requests that pass through the router.
+pub async fn encode(request: Request<Body>, next: Next) -> Response {
+    let codings = Codings::of(request.headers());
+    codings.apply(next.run(request).await).await
 }
 
 fn predicate() -> impl Predicate {
@@ -25,7 +28,7 @@ fn predicate() -> impl Predicate {
         .and(NotForContentType::const_new(NEVER_COMPRESSED))
 }
 
-/// The `Accept-Encoding` of a request that does not pass through the router.
+/// The `Accept-Encoding` of a request.
 pub struct Codings(Vec<HeaderValue>);
 
 impl Codings {
@@ -33,7 +36,7 @@ impl Codings {
         Self(head.get_all(ACCEPT_ENCODING).iter().cloned().collect())
     }
 
-    /// Does to the response what `layer` would do, but costs next to nothing if that leaves it unchanged.
+    /// Compresses the response if the client accepts that. It costs next to nothing if the response stays unchanged.
     pub async fn apply(self, response: Response) -> Response {
         if predicate().should_compress(&response) {
             return Box::pin(self.compress(response)).await;
@@ -44,11 +47,15 @@ impl Codings {
     async fn compress(self, response: Response) -> Response {
         let mut request = Request::new(());
         *request.headers_mut() = self.0.into_iter().map(|line| (ACCEPT_ENCODING, line)).collect();
+        let status = response.status();
         let mut response = Some(response);
         let respond = service_fn(move |_: Request<()>| {
             ready(Ok::<_, Infallible>(response.take().expect("there is one request")))
         });
-        let Ok(response) = layer().layer(respond).oneshot(request).await;
+        let layer = CompressionLayer::new().compress_when(predicate());
+        let Ok(mut response) = layer.layer(respond).oneshot(request).await;
+        // The layer answers 406 if the client refuses every coding, although the request has already taken effect.
+        *response.status_mut() = status;
         response.map(Body::new)
     }
 }

@@ -10,7 +10,7 @@ use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State as With};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{Method, StatusCode, Uri};
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{any, get, post};
 use hyper::body::Incoming;
@@ -126,6 +126,6 @@ fn router(state: &Arc<State>) -> Router {
         .route("/ready", get(health::ready))
         .merge(console::routes())
         .merge(guarded)
-        .layer(compression::layer())
+        .layer(from_fn(compression::encode))
         .with_state(Arc::clone(state))
 }

@@ -194,6 +194,17 @@ fn large_texts_are_compressed_on_request() {
 }
 
 #[test]
+fn a_client_that_refuses_every_coding_gets_the_usual_response() {
+    let server = Running::with(&[]);
+    let body = format!(r#"{{"key":"k","value":"{}"}}"#, "x".repeat(2000));
+    for head in ["Accept-Encoding: identity;q=0\r\n", "Accept-Encoding: *;q=0\r\n"] {
+        assert!(server.ask("POST /api/v1/cache", head, body.as_bytes()).status < 300);
+        let read = server.ask("GET /api/v1/cache/k", head, b"");
+        assert_eq!((read.status, read.header("content-encoding")), (200, None));
+    }
+}
+
+#[test]
 fn what_is_written_over_http_keeps_when_that_was() {
     let server = Running::with(&[]);
     let mut client = server.client();
