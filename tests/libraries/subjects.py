@@ -36,8 +36,9 @@ class Awaiting(Driven):
     def get_or_compute(self, key, compute, **options):
         return self.__getattr__("get_or_compute")(key, lambda: asyncio.to_thread(compute), **options)
 
-    def get_or_compute_many(self, keys, compute):
-        return self.__getattr__("get_or_compute_many")(keys, lambda it: asyncio.to_thread(compute, it))
+    def get_or_compute_many(self, keys, compute, **options):
+        call = self.__getattr__("get_or_compute_many")
+        return call(keys, lambda it: asyncio.to_thread(compute, it), **options)
 
 
 class Django:

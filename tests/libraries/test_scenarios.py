@@ -277,6 +277,24 @@ def test_an_outer_value_inherits_tags_also_from_results(cache, raw):
         assert raw.keys() == ["other"]
 
 
+@pytest.mark.parametrize("ending", [dict, not_found])
+def test_an_outer_value_inherits_tags_from_a_call_without_a_value(cache, raw, ending):
+    def compute_inner(_):
+        cache.get_or_compute("leaf", lambda: 1, tags=["read"])
+        return ending()
+
+    def compute_outer():
+        with contextlib.suppress(LookupError):
+            cache.get_or_compute_many(["inner"], compute_inner, tags=["given"])
+        return "not found"
+
+    for tag in ("given", "read"):
+        assert cache.get_or_compute("outer", compute_outer) == "not found"
+        assert raw.exists("outer")
+        cache.invalidate(tags=[tag])
+        assert not raw.exists("outer")
+
+
 def test_an_outer_value_is_not_stored_if_the_inner_one_has_gone(cache, raw):
     raw.set("inner", 1)
     cache.proxy.replacements = {b"META\r\n$5\r\ninner": b"META\r\n$4\r\ngone"}

@@ -125,14 +125,16 @@ export class Fetch {
     const { serializer, onError } = this.#leases.policy
     const terms = this.#terms
     const heir = new Heir()
-    let computed
+    let computed: ReadonlyMap<string, unknown>
     try {
       computed = await this.#leases.renewing(tokens, terms, () => heir.run(() => this.#compute([...keys])))
     } catch (cause) {
+      this.#passOnWithoutValues(keys, heir)
       if (terms.staleOnError && keys.every(key => this.#found.has(key)) && await this.#readAgain(keys)) return this.#reportStale(keys, cause)
       throw cause
     }
     if (this.#heir && heir.isOutdated) this.#heir.isOutdated = true
+    this.#passOnWithoutValues(keys.filter(key => computed.get(key) === undefined), heir)
     const entries = []
     for (const key of keys) {
       this.#found.delete(key)
@@ -146,6 +148,14 @@ export class Fetch {
       if (tokens.has(key) && terms.stores && !heir.isOutdated) entries.push({ key, data, tags })
     }
     await Promise.all(entries.map(entry => this.#leases.store(entry, tokens, terms)))
+  }
+
+  /** An outer computation also depends on a value that is absent, or whose error it catches. */
+  #passOnWithoutValues (keys: string[], heir: Heir): void {
+    if (!this.#heir || !keys.length) return
+    for (const key of keys) this.#heir.inherit(this.#terms.tags(key))
+    this.#heir.inherit(heir.tags)
+    this.#heir.isOutdated ||= heir.isOutdated
   }
 
   /** Returns whether all keys still have values, which may have been invalidated since they were read. */

@@ -26,7 +26,11 @@ export class Heir {
     }
   }
 
-  inherit (tags: readonly string[]): void {
+  get tags (): ReadonlySet<string> {
+    return this.#tags
+  }
+
+  inherit (tags: Iterable<string>): void {
     if (this.#tags.size <= TAGS_MAX) for (const tag of tags) this.#tags.add(tag)
   }
 

@@ -130,11 +130,12 @@ class Fetch:
 
     async def _fill(self, keys: list[str], tokens: Tokens) -> None:
         """Computes values and stores those that have a token. It removes the tokens that need no LEASE.END."""
-        terms, entries = self._terms, {}
+        terms, entries, heir = self._terms, {}, Heir()
         try:
-            with self._leases.renewing(tokens, terms, self._asked_at) as has_run_out, Heir() as heir:
+            with self._leases.renewing(tokens, terms, self._asked_at) as has_run_out, heir:
                 computed = await settled(self._compute(list(keys)))
         except Exception:
+            self._pass_on_without_values(keys, heir)
             if not (terms.stale_on_error and all(key in self._found for key in keys)):
                 raise
             # A stale value may have been invalidated meanwhile.
@@ -144,6 +145,7 @@ class Fetch:
             if not all(key in self._found for key in keys):
                 raise
             return log.warning("%r stays stale, because its refresh failed", keys[0], exc_info=True)
+        self._pass_on_without_values([key for key in keys if key not in computed], heir)
         for key in keys:
             self._found.pop(key, None)
             if key not in computed:
@@ -166,6 +168,14 @@ class Fetch:
             )
         if terms.prefers_stored and not stored and self._leases.sender.health.probe_at is None:
             await self._read_again(keys, (b"hit",))
+
+    def _pass_on_without_values(self, keys: list[str], heir: Heir) -> None:
+        """An outer computation also depends on a value that is absent, or whose error it catches."""
+        if self._heir and keys:
+            for key in keys:
+                self._heir.inherit(self._terms.tags(key))
+            self._heir.inherit(heir.tags)
+            self._heir.is_outdated |= heir.is_outdated
 
     async def _read_again(self, keys: list[str], states: tuple[bytes, ...]) -> None:
         replies = await self._leases.look_up(keys, self._terms, again=True)
