@@ -9,14 +9,14 @@ use ringlane_io::reply_buffer::ReplyBuffer;
 
 use crate::client_budget::SHORT_BYTES;
 
-/// The number of recent lengths that a node remembers.
+/// The number of recent lengths that are remembered.
 const LENGTHS_MAX: usize = 4;
 /// A longer output is not compared, because that would exceed a turn.
 const OUTPUT_BYTES_MAX: usize = 8 << 20;
 /// An output is kept for this long, because nobody counts it once its connection has sent it.
 const AGE_MAX: Duration = Duration::from_millis(500);
 
-/// The lengths of a node's latest long outputs. A length that has occurred again has its latest output.
+/// The lengths of the latest long outputs of a node, or of one queue of deferred reads. A length that has occurred again has its latest output.
 #[derive(Default)]
 pub struct EqualOutputs(Mutex<VecDeque<Recent>>);
 
@@ -51,6 +51,13 @@ impl EqualOutputs {
             self.remember(length, Some(Arc::new(own)));
         }
         equal.is_none()
+    }
+
+    /// Says that outputs of this length will be repeated, so that later ones may refer to the very first.
+    pub fn expect(&self, length: usize) {
+        if self.lock().iter().all(|it| it.length != length) && length > SHORT_BYTES {
+            self.remember(length, None);
+        }
     }
 
     pub(crate) fn forget_old(&self) {

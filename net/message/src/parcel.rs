@@ -77,8 +77,8 @@ const ONE_FALLBACK: u8 = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum SlotTurn {
     Due,
-    /// It is a deferred read that has to run before its client has room for the reply.
-    Forced,
+    /// It is a read in the queue of this slot, and has to run before its client has room for the reply.
+    Forced(Slot),
 }
 
 /// A command that is sent to another lane, or stored to run later.

@@ -932,9 +932,8 @@ fn run_or_defer(
         visit.depth = request.depth;
     }
     if state.run_visit(visit, request, replies, ticks) != Outcome::Offload {
-        // One write can force many reads, and their replies pile up while the clients' lane is busy.
-        if parcel.turn == Some(SlotTurn::Forced) {
-            state.clients.client_memory.budget().equal_outputs().share(replies);
+        if let Some(SlotTurn::Forced(slot)) = parcel.turn {
+            state.tasks.deferred.share_forced_reply(slot, replies);
         }
         answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
         if request.is_unwanted() {
@@ -947,7 +946,9 @@ fn run_or_defer(
     } else if may_defer && let Some(bytes) = owner::offloaded_bytes(state, request) {
         owner::defer(state, from, request, args, bytes);
     } else {
-        state.begin_offload(Offload::of_request(from, Parcel::of_one(*request, args), None));
+        let mut alone = Parcel::of_one(*request, args);
+        alone.turn = parcel.turn;
+        state.begin_offload(Offload::of_request(from, alone, None));
         state.announce_late_reply(from, request.return_to);
     }
 }

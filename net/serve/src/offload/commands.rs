@@ -10,7 +10,7 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::lane_message::RemoteTransaction;
-use ringlane_message::parcel::{Named, Request};
+use ringlane_message::parcel::{Named, Request, SlotTurn};
 use ringlane_message::returns::{CommandOwner, Done};
 use ringlane_message::slots::Release;
 use ringlane_script::{Needs, PausedScript};
@@ -490,6 +490,10 @@ impl LaneState {
         match origin {
             Origin::Request => {
                 (commands.replies, commands.answers) = (replies, answers);
+                if let Some(SlotTurn::Forced(slot)) = commands.turn.take() {
+                    self.tasks.deferred.share_forced_reply(slot, &mut commands.replies);
+                    commands.answers[0].1 = commands.replies.whole();
+                }
                 if let Some(request) = commands.requests.first().filter(|it| it.is_unwanted()) {
                     owner::drop_reply(request, &mut commands.replies, &mut commands.answers);
                 }

@@ -10,7 +10,9 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use ringlane_base::{KeyHash, LaneId, Slot};
 use ringlane_command::CommandError;
 use ringlane_hooks::rule::{self, Rule};
+use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_locks::Stamp;
+use ringlane_memory::EqualOutputs;
 use ringlane_message::parcel::{Parcel, ReturnTo};
 
 use crate::replies::allowance::UNASKED_BYTES_MAX;
@@ -58,6 +60,7 @@ struct Queue {
     entries: VecDeque<Entry>,
     is_forced: bool,
     is_due: bool,
+    forced_replies: EqualOutputs,
 }
 
 /// One pass over the queue of a slot.
@@ -182,6 +185,16 @@ impl Deferred {
     /// Has all requests in the queue of a slot run at its next scan.
     pub fn force(&mut self, slot: Slot) {
         self.queues.entry(slot).and_modify(|queue| queue.is_forced = true);
+    }
+
+    /// Lets the reply of a forced read share its memory with an equal one of its queue. One write can force hundreds of
+    /// reads, and their replies pile up until their clients read them.
+    #[cold]
+    pub fn share_forced_reply(&self, slot: Slot, reply: &mut ReplyBuffer) {
+        if let Some(queue) = self.queues.get(&slot) {
+            queue.forced_replies.expect(reply.len());
+            queue.forced_replies.share(reply);
+        }
     }
 
     /// Has the queue of a slot scanned.

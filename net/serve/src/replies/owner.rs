@@ -235,7 +235,7 @@ pub fn work(state: &mut LaneState) {
         state.tasks.deferred.schedule(slot);
     }
     while let Some(entry) = state.tasks.deferred.next_unordered() {
-        run(state, entry, false);
+        run(state, entry, None);
         if !has_time(state) {
             return;
         }
@@ -249,7 +249,7 @@ pub fn work(state: &mut LaneState) {
             && !state.tasks.locks.holds(slot)
             && let Some(entry) = state.tasks.deferred.next_in(&mut scan)
         {
-            run(state, entry, true);
+            run(state, entry, Some(slot));
             is_cut = !has_time(state);
         }
         if state.tasks.deferred.end_scan() {
@@ -264,7 +264,7 @@ pub fn work(state: &mut LaneState) {
     }
 }
 
-fn run(state: &mut LaneState, entry: Entry, has_turn: bool) {
+fn run(state: &mut LaneState, entry: Entry, queue: Option<Slot>) {
     let Entry { ticket: (from, _), mut parcel, stamp, stage, .. } = entry;
     let request = &mut parcel.requests[0];
     if stage != Stage::Joined {
@@ -285,7 +285,7 @@ fn run(state: &mut LaneState, entry: Entry, has_turn: bool) {
     let is_forced = stage == Stage::Offered
         && is_repeatable(spec)
         && matches!(return_to, ReturnTo::Place { .. });
-    parcel.turn = has_turn.then_some(if is_forced { SlotTurn::Forced } else { SlotTurn::Due });
+    parcel.turn = queue.map(|slot| if is_forced { SlotTurn::Forced(slot) } else { SlotTurn::Due });
     state.exchange.command_time.advance(state.store.now().steady);
     let resumed = state.tasks.locks.resume_with(Waiter::Request(from, parcel), stamp);
     state.resume_waiter(resumed);
