@@ -16,7 +16,7 @@ const OUTPUT_BYTES_MAX: usize = 8 << 20;
 /// An output is kept for this long, because nobody counts it once its connection has sent it.
 const AGE_MAX: Duration = Duration::from_millis(500);
 
-/// The lengths of the latest long outputs of a node, or of one queue of deferred reads. A length that has occurred again has its latest output.
+/// The lengths of the latest long outputs of a node, or of the deferred reads of one key. A length that has occurred again has its latest output.
 #[derive(Default)]
 pub struct EqualOutputs(Mutex<VecDeque<Recent>>);
 

@@ -2,7 +2,7 @@
 //! Every aggregate must be followed by exactly as many elements as it announced.
 
 /// The protocol a connection speaks; HELLO changes it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Version {
     #[default]
     Resp2,

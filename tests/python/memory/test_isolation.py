@@ -256,23 +256,30 @@ def test_transactions_that_wait_for_room_run_once(tmp_path, identity, topology):
         assert sum(info.get("cmdstat_hgetall", {}).get("calls", 0) for info in infos) == count
 
 
-def test_writes_to_hashes_that_a_long_pipeline_reads_displace_few_keys(tmp_path, identity):
-    """Each write forces the reads of its hash, which run on a helper thread."""
-    keys, rounds = [b"held:piped:%d" % number for number in range(6)], 30
+@pytest.mark.parametrize("name", [b"held:piped:%d", b"held:{piped}:%d"])
+def test_writes_to_hashes_that_long_pipelines_read_displace_few_keys(tmp_path, identity, name):
+    """A write forces the reads of its slot, which run on a helper thread. All replies have the same length."""
+    keys, rounds = [name % number for number in range(3)], 30
     with contextlib.ExitStack() as stack:
         cache = Cache(stack, tmp_path, identity, lanes=16)
         for key in keys:
             cache.client.hset(key, mapping=dict.fromkeys(range(256), key.ljust(4096)))
         before = cache.refill()
-        reader = stack.enter_context(connect(cache.servers[0].port)).connection_pool.get_connection()
-        reader.send_packed_command(reader.pack_commands([("HVALS", key) for key in keys] * rounds))
+        readers = {head: stack.enter_context(Resp(cache.servers[0].port)) for head in (b"*512", b"%256")}
+        readers[b"%256"].socket.sendall(b"HELLO 3\r\nPING\r\n")
+        while readers[b"%256"].input.readline() != b"+PONG\r\n":
+            pass
+        for reader in readers.values():
+            reader.socket.sendall(b"".join(encode(b"HGETALL", key) for key in keys) * rounds)
         until(lambda: cache.client.info("everything")["requests_deferred"])
         with ThreadPoolExecutor(len(keys)) as pool:
             assert set(pool.map(lambda key: cache.client.hset(key, 0, key.ljust(4096)), keys)) == {0}
         assert cache.client.info("everything")["commands_run_aside"] >= rounds
         assert settled_keys(cache.client) >= KEYS_LEFT_MIN * before
-        for key in keys * rounds:
-            is_right = reader.read_response(disable_decoding=True) == [key.ljust(4096)] * 256
+        for (head, reader), key in itertools.product(readers.items(), keys * rounds):
+            reader.expect(head + b"\r\n")
+            words = [reader.input.readline() for _ in range(4 * 256)]
+            is_right = set(words[3::4]) == {key.ljust(4096) + b"\r\n"}
             assert is_right
 
 

@@ -933,7 +933,7 @@ fn run_or_defer(
     }
     if state.run_visit(visit, request, replies, ticks) != Outcome::Offload {
         if let Some(SlotTurn::Forced(slot)) = parcel.turn {
-            state.tasks.deferred.share_forced_reply(slot, replies);
+            state.tasks.deferred.share_forced_reply(slot, request, replies);
         }
         answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
         if request.is_unwanted() {

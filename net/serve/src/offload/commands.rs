@@ -491,7 +491,8 @@ impl LaneState {
             Origin::Request => {
                 (commands.replies, commands.answers) = (replies, answers);
                 if let Some(SlotTurn::Forced(slot)) = commands.turn.take() {
-                    self.tasks.deferred.share_forced_reply(slot, &mut commands.replies);
+                    let request = &commands.requests[0];
+                    self.tasks.deferred.share_forced_reply(slot, request, &mut commands.replies);
                     commands.answers[0].1 = commands.replies.whole();
                 }
                 if let Some(request) = commands.requests.first().filter(|it| it.is_unwanted()) {

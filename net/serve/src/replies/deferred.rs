@@ -13,7 +13,8 @@ use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_locks::Stamp;
 use ringlane_memory::EqualOutputs;
-use ringlane_message::parcel::{Parcel, ReturnTo};
+use ringlane_message::parcel::{Parcel, Request, ReturnTo};
+use ringlane_resp::Version;
 
 use crate::replies::allowance::UNASKED_BYTES_MAX;
 
@@ -60,7 +61,8 @@ struct Queue {
     entries: VecDeque<Entry>,
     is_forced: bool,
     is_due: bool,
-    forced_replies: EqualOutputs,
+    /// Replies for different keys or protocols often have the same length, and would displace each other.
+    forced_replies: HashMap<(Option<KeyHash>, Version), EqualOutputs>,
 }
 
 /// One pass over the queue of a slot.
@@ -190,10 +192,12 @@ impl Deferred {
     /// Lets the reply of a forced read share its memory with an equal one of its queue. One write can force hundreds of
     /// reads, and their replies pile up until their clients read them.
     #[cold]
-    pub fn share_forced_reply(&self, slot: Slot, reply: &mut ReplyBuffer) {
-        if let Some(queue) = self.queues.get(&slot) {
-            queue.forced_replies.expect(reply.len());
-            queue.forced_replies.share(reply);
+    pub fn share_forced_reply(&mut self, slot: Slot, request: &Request, reply: &mut ReplyBuffer) {
+        if let Some(queue) = self.queues.get_mut(&slot) {
+            let kind = (request.routed.map(|key| key.hash), request.version);
+            let earlier = queue.forced_replies.entry(kind).or_default();
+            earlier.expect(reply.len());
+            earlier.share(reply);
         }
     }
 
