@@ -129,12 +129,11 @@ export class Fetch {
     try {
       computed = await this.#leases.renewing(tokens, terms, () => heir.run(() => this.#compute([...keys])))
     } catch (cause) {
-      this.#passOnWithoutValues(keys, heir)
       if (terms.staleOnError && keys.every(key => this.#found.has(key)) && await this.#readAgain(keys)) return this.#reportStale(keys, cause)
       throw cause
+    } finally {
+      this.#passOn(keys, heir)
     }
-    if (this.#heir && heir.isOutdated) this.#heir.isOutdated = true
-    this.#passOnWithoutValues(keys.filter(key => computed.get(key) === undefined), heir)
     const entries = []
     for (const key of keys) {
       this.#found.delete(key)
@@ -150,9 +149,9 @@ export class Fetch {
     await Promise.all(entries.map(entry => this.#leases.store(entry, tokens, terms)))
   }
 
-  /** An outer computation also depends on a value that is absent, or whose error it catches. */
-  #passOnWithoutValues (keys: string[], heir: Heir): void {
-    if (!this.#heir || !keys.length) return
+  /** An outer computation depends on these keys even if they have no values, or it catches their error. */
+  #passOn (keys: string[], heir: Heir): void {
+    if (!this.#heir) return
     for (const key of keys) this.#heir.inherit(this.#terms.tags(key))
     this.#heir.inherit(heir.tags)
     this.#heir.isOutdated ||= heir.isOutdated

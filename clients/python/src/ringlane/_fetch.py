@@ -135,7 +135,6 @@ class Fetch:
             with self._leases.renewing(tokens, terms, self._asked_at) as has_run_out, heir:
                 computed = await settled(self._compute(list(keys)))
         except Exception:
-            self._pass_on_without_values(keys, heir)
             if not (terms.stale_on_error and all(key in self._found for key in keys)):
                 raise
             # A stale value may have been invalidated meanwhile.
@@ -145,7 +144,8 @@ class Fetch:
             if not all(key in self._found for key in keys):
                 raise
             return log.warning("%r stays stale, because its refresh failed", keys[0], exc_info=True)
-        self._pass_on_without_values([key for key in keys if key not in computed], heir)
+        finally:
+            self._pass_on(keys, heir)
         for key in keys:
             self._found.pop(key, None)
             if key not in computed:
@@ -157,7 +157,6 @@ class Fetch:
             tags = heir.added_to(terms.tags(key, computed[key]), key)
             if self._heir:
                 self._heir.inherit(tags)
-                self._heir.is_outdated |= heir.is_outdated
             if key in tokens and terms.stores and not heir.is_outdated:
                 entries[key] = data, tags
         is_late = has_run_out()
@@ -169,9 +168,9 @@ class Fetch:
         if terms.prefers_stored and not stored and self._leases.sender.health.probe_at is None:
             await self._read_again(keys, (b"hit",))
 
-    def _pass_on_without_values(self, keys: list[str], heir: Heir) -> None:
-        """An outer computation also depends on a value that is absent, or whose error it catches."""
-        if self._heir and keys:
+    def _pass_on(self, keys: list[str], heir: Heir) -> None:
+        """An outer computation depends on these keys even if they have no values, or it catches their error."""
+        if self._heir:
             for key in keys:
                 self._heir.inherit(self._terms.tags(key))
             self._heir.inherit(heir.tags)
