@@ -13,10 +13,12 @@ use crate::client_budget::SHORT_BYTES;
 const LENGTHS_MAX: usize = 4;
 /// A longer output is not compared, because that would exceed a turn.
 const OUTPUT_BYTES_MAX: usize = 8 << 20;
-/// An output is kept for this long, because nobody counts it once its connection has sent it.
+/// A node keeps an output for this long, because nobody counts it once its connection has sent it. The outputs of deferred
+/// reads are kept until their queue is empty.
 const AGE_MAX: Duration = Duration::from_millis(500);
 
-/// The lengths of the latest long outputs of a node, or of the deferred reads of one key. A length that has occurred again has its latest output.
+/// The lengths of the latest long outputs of a node, or of the deferred reads of one key. A length that has occurred again has
+/// its latest output.
 #[derive(Default)]
 pub struct EqualOutputs(Mutex<VecDeque<Recent>>);
 
