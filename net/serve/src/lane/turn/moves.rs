@@ -4,6 +4,8 @@
 //! A connection that is about to move is not read, and runs no further command. While connections are consolidated on few
 //! lanes, it waits for its replies and moves together with its buffered input, because under a sudden load it would
 //! never become idle. Otherwise only idle connections move.
+//!
+//! A connection with an overdraft of the client budget stays. Its move would pass the overdraft on while it keeps its memory.
 
 use std::sync::atomic::Ordering;
 
@@ -140,6 +142,7 @@ impl Lane {
             let stays = lane.index() >= in_use && connection.session.speaks_for.is_some();
             if !stays
                 && connection.leaving_for.is_none()
+                && !clients.client_memory.has_overdraft(id)
                 && connection.may_move(store.now().steady)
                 && ((connection.has_nothing_pending() && connection.receiving)
                     || (light_load.consolidates() && connection.may_pause_to_move()))
@@ -175,7 +178,7 @@ impl Lane {
             return false;
         }
         let may_pause = light_load.consolidates() && connection.may_pause_to_move();
-        if connection.may_move(store.now().steady) {
+        if connection.may_move(store.now().steady) && !clients.client_memory.has_overdraft(id) {
             if !has_arrivals
                 && (connection.has_nothing_pending() || (may_pause && connection.is_answered()))
             {

@@ -24,7 +24,7 @@ use super::*;
 use crate::clients::connection::{CONSTRAINED_OUTPUT_PAUSE_BYTES, SEND_BYTES_MAX};
 use crate::execute::batch::BATCH_COMMANDS_MAX;
 use crate::execute::call::{Call, Target};
-
+use crate::lane::light_load::{LightLoad, Mode};
 use crate::lanes::{Lanes, Pending};
 use crate::shared::inbox::{Caller, MESSAGES_MAX};
 use crate::shared::state::Shared;
@@ -168,6 +168,25 @@ fn input_that_arrives_during_a_move_is_answered() {
     assert!(connection.leaving_for.is_none());
     client.write_all(b"PING\r\n").expect("a socket");
     bench.read(&mut client, b"+PONG\r\n");
+}
+
+#[test]
+fn a_connection_does_not_move_while_it_has_the_overdraft() {
+    let mut bench = Bench::new(&[]);
+    bench.lane.state.shared.memory.client_budget().set_limit(1);
+    let (id, mut client) = bench.connect();
+    let value = "x".repeat(50_000);
+    write!(client, "*2\r\n$6\r\nEXISTS\r\n$100000\r\n{value}").expect("a socket");
+    (0..100).for_each(|_| bench.turn());
+    assert!(bench.lane.state.clients.client_memory.has_overdraft(id));
+    // A connection moves within a command only while connections are consolidated.
+    let state = &mut bench.lane.state;
+    state.light_load = LightLoad::new(Mode::ByLoad);
+    state.light_load.configure(&state.config.live, true);
+    bench.begin_to_move(id);
+    (0..100).for_each(|_| bench.turn());
+    assert!(bench.lane.state.clients.connections.get(id).is_some());
+    assert!(bench.lane.state.clients.client_memory.has_overdraft(id));
 }
 
 #[test]
