@@ -181,7 +181,7 @@ impl LaneState {
         if let Dispatched::Bulk(begun) = dispatched {
             run.unfinished.bulk_calls.push((index, *begun));
         }
-        if run.taken() > self.config.batch_ticks || self.clients.must_pause(id) {
+        if self.clients.must_pause(id) || run.taken() > self.config.batch_ticks {
             run.unfinished.cut_for_time(command, &mut self.metrics.stats);
         }
         self.clients.connections.running(id).replies.end_command(None);

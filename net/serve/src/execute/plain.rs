@@ -286,7 +286,7 @@ impl LaneState {
             let (slices, _) = run.batch.arguments(command, run.ring, &mut room);
             self.record_slow_or_hot(command.connection, spec, ticks, slices);
         }
-        if run.taken() > self.config.batch_ticks || self.clients.must_pause(command.connection) {
+        if self.clients.must_pause(command.connection) || run.taken() > self.config.batch_ticks {
             run.unfinished.cut_for_time(command, &mut self.metrics.stats);
         }
     }

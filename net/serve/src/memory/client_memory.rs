@@ -117,7 +117,8 @@ impl LaneClients {
 
     /// Decides after each command of a batch whether the connection's next command must wait. It waits if the client
     /// has enough unread output, or if buffers take too much memory and this connection has its share of it. Replies
-    /// can be long, so their memory is counted during the batch, to within a few kilobytes per connection.
+    /// can be long, so their memory is counted during the batch, to within a few kilobytes per connection. Call it
+    /// even if the batch's time is over, because each of its other connections still runs one command.
     #[inline]
     pub fn must_pause(&mut self, id: ConnectionId) -> bool {
         if !self.client_memory.is_bounded() {

@@ -190,6 +190,29 @@ fn a_connection_does_not_move_while_it_has_the_overdraft() {
 }
 
 #[test]
+fn long_replies_count_after_their_batch_has_run_out_of_time() {
+    const VALUE_BYTES: usize = 50_000;
+    let mut bench = Bench::new(&[]);
+    let mut clients = [(); 8].map(|()| bench.connect().1);
+    write!(clients[0], "HSET key:0 field {}\r\n", "x".repeat(VALUE_BYTES)).expect("a socket");
+    bench.read(&mut clients[0], b":1\r\n");
+    (0..10).for_each(|_| bench.turn());
+    for client in &mut clients {
+        client.write_all(b"HGET key:0 field\r\n").expect("a socket");
+    }
+    while bench.lane.arrivals.len() < clients.len() {
+        bench.only_reap();
+    }
+    bench.lane.state.shared.memory.client_budget().set_limit(2 * VALUE_BYTES);
+    bench.lane.state.clients.client_memory.set_limit(1 << 30);
+    bench.lane.state.config.batch_ticks = 0;
+    assert!(bench.lane.run_batch());
+    let connections = bench.lane.state.clients.connections.iter();
+    let answered = connections.filter(|it| it.output_len() > VALUE_BYTES).count();
+    assert!((1..=2).contains(&answered), "{answered}");
+}
+
+#[test]
 fn client_kill_waits_for_a_moving_connection_and_lets_no_other_move() {
     let mut bench = Bench::new(&[]);
     let [(moving, _first), (staying, _second), (_, mut asking)] = [(); 3].map(|()| bench.connect());
@@ -576,6 +599,7 @@ fn concurrent_large_values_stay_within_their_memory_share_and_all_arrive() {
 fn a_batch_over_its_time_budget_defers_the_rest_of_a_pipeline() {
     let mut bench = Bench::new(&[]);
     // Every command exceeds the time budget of a batch.
+    bench.lane.state.clients.client_memory.set_limit(1 << 30);
     bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let large = "x".repeat(20_000);
@@ -847,6 +871,7 @@ fn a_cut_parcel_is_finished_before_further_messages_from_its_lane() {
     const REQUESTS: u32 = 9;
     let mut bench = Bench::new(&[]);
     // Every request exceeds the time budget of a batch.
+    bench.lane.state.clients.client_memory.set_limit(1 << 30);
     bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let (mut first, mut second) = (Box::<Parcel>::default(), Box::<Parcel>::default());
