@@ -103,5 +103,7 @@ ringlane_base::planted_rules! {
         OldestMayExceedBudget,
         /// A command that does not commute with a deferred request lets that run first.
         DeferredKeepsOrder,
+        /// A read that follows a write in its queue does not get an old value.
+        OldValueEndsAtWrite,
     }
 }

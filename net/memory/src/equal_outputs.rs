@@ -28,20 +28,29 @@ struct Recent {
     at: Instant,
 }
 
+/// What has become of an output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    Unshared,
+    /// Later outputs may refer to it, so its connection has to count all of it.
+    Original,
+    /// It refers to an earlier output.
+    Reference,
+}
+
 impl EqualOutputs {
-    /// Replaces an output with a reference to an equal one, if there is one. Returns true if later outputs may refer to
-    /// this one instead. Its connection then has to count all of it.
-    pub fn share(&self, output: &mut ReplyBuffer) -> bool {
+    /// Replaces an output with a reference to an equal one, if there is one.
+    pub fn share(&self, output: &mut ReplyBuffer) -> Sharing {
         let length = output.len();
         if length > OUTPUT_BYTES_MAX
             || output.bytes.len() + output.private_blob_bytes() <= SHORT_BYTES
         {
-            return false;
+            return Sharing::Unshared;
         }
         let known = self.lock().iter().find(|it| it.length == length).map(|it| it.output.clone());
         let Some(latest) = known else {
             self.remember(length, None);
-            return false;
+            return Sharing::Unshared;
         };
         output.freeze();
         let equal = latest.filter(|it| it.has_same_blobs(output));
@@ -49,10 +58,11 @@ impl EqualOutputs {
         let source = equal.as_deref().unwrap_or(output);
         references.append(source, source.whole());
         let own = std::mem::replace(output, references);
-        if equal.is_none() {
-            self.remember(length, Some(Arc::new(own)));
+        if equal.is_some() {
+            return Sharing::Reference;
         }
-        equal.is_none()
+        self.remember(length, Some(Arc::new(own)));
+        Sharing::Original
     }
 
     /// Says that outputs of this length will be repeated, so that later ones may refer to the very first.
@@ -81,6 +91,7 @@ impl EqualOutputs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use Sharing::{Original, Reference, Unshared};
 
     fn output(byte: u8, length: usize) -> ReplyBuffer {
         let mut output = ReplyBuffer::default();
@@ -94,9 +105,11 @@ mod tests {
     fn only_equal_outputs_share_their_memory() {
         let outputs = EqualOutputs::default();
         let mut kept = Vec::new();
-        for (byte, is_original) in [(1, false), (1, true), (1, false), (2, true), (2, false)] {
+        for (byte, sharing) in
+            [(1, Unshared), (1, Original), (1, Reference), (2, Original), (2, Reference)]
+        {
             let (mut it, mut expected) = (output(byte, SHORT_BYTES), output(byte, SHORT_BYTES));
-            assert_eq!(outputs.share(&mut it), is_original);
+            assert_eq!(outputs.share(&mut it), sharing);
             assert_eq!(it.bytes.is_empty(), !kept.is_empty());
             it.freeze();
             expected.freeze();
@@ -115,7 +128,7 @@ mod tests {
             .chain(many)
         {
             let mut it = output(1, length);
-            assert!(!outputs.share(&mut it) && it.bytes.len() == length + 1);
+            assert!(outputs.share(&mut it) == Unshared && it.bytes.len() == length + 1);
         }
     }
 }

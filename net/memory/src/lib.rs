@@ -34,7 +34,7 @@ pub use client_budget::{
     ClientBudget, LATE_STALL_MS_MAX, SHORT_BYTES, SPARE_AFTER_MS, STALL_MS_MAX,
 };
 pub use credit::Credit;
-pub use equal_outputs::EqualOutputs;
+pub use equal_outputs::{EqualOutputs, Sharing};
 pub use reservation::Reservation;
 pub use shared::{LaneMemory, NodeMemory};
 pub use throttle::{Reason, Throttle};

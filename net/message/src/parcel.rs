@@ -79,6 +79,8 @@ pub enum SlotTurn {
     Due,
     /// It is a read in the queue of this slot, and has to run before its client has room for the reply.
     Forced(Slot),
+    /// It is such a read, and its helper thread also copies the value for the reads behind it.
+    Copying,
 }
 
 /// A command that is sent to another lane, or stored to run later.
@@ -177,7 +179,7 @@ impl Request {
     /// Returns whether the request involves no tracking, replica read, replica acknowledgement or further check of
     /// rights.
     #[inline(always)]
-    pub(crate) fn has_default_options(&self) -> bool {
+    pub fn has_default_options(&self) -> bool {
         self.level == Level::Async
             && self.at_replica.is_none()
             && self.mark.is_none()

@@ -36,6 +36,8 @@ pub struct Done {
     pub pattern_reads: ringlane_store::PatternTable,
     /// The checked-out keys, with their current values.
     pub back: Vec<(Named, Option<Exported>)>,
+    /// A copy of the command's value that shares no memory with the store, if the lane has asked for one.
+    pub copy: Option<(Named, Exported)>,
     /// The changes made, if the lane needs a record of them, for example to replicate them.
     pub effects: Effects,
     pub notices: Vec<Notice>,

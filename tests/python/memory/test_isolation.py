@@ -30,6 +30,7 @@ from support.demanding import (
     pressing,
     store_values,
     transaction,
+    wait_until_still,
 )
 from support.deployment import Caller
 from support.full_cache import MB, NOISE, PEAK_MAX, fill, reset_peak, settled_keys, write
@@ -281,6 +282,34 @@ def test_writes_to_hashes_that_long_pipelines_read_displace_few_keys(tmp_path, i
             words = [reader.input.readline() for _ in range(4 * 256)]
             is_right = set(words[3::4]) == {key.ljust(4096) + b"\r\n"}
             assert is_right
+
+
+@pytest.mark.parametrize(
+    ("topology", "element_bytes"),
+    [
+        ("many_lanes", 400),
+        ("many_lanes", 2000),
+        pytest.param("single", 400, marks=pytest.mark.long),
+    ],
+)
+def test_a_write_behind_many_different_reads_displaces_few_keys(tmp_path, identity, topology, element_bytes):
+    """Only the ranges of short elements are read on a helper thread. The last element shows when a read has run."""
+    key, ranges = b"held:{key:3}:list", 200
+    elements = [(b"%d" % number).ljust(element_bytes) for number in range(900_000 // element_bytes)]
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, **TOPOLOGIES[topology])
+        cache.client.rpush(key, *elements, "old")
+        before = cache.refill()
+        reader = stack.enter_context(Resp(cache.servers[0].port))
+        reader.socket.sendall(b"".join(encode(b"LRANGE", key, b"%d" % it, b"-1") for it in range(ranges)))
+        wait_until_still([reader])
+        cache.client.lset(key, -1, "new")
+        assert settled_keys(cache.client) >= KEYS_LEFT_MIN * before
+        last = []
+        for first in range(ranges):
+            reader.expect(encode(*elements[first:], b"old").removesuffix(b"old\r\n"))
+            last.append(reader.input.readline().strip())
+        assert last[0] == b"old" and set(last) <= {b"old", b"new"} and last == sorted(last, reverse=True)
 
 
 def test_clients_that_close_their_sending_side_get_all_replies(tmp_path, identity):

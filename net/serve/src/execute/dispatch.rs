@@ -927,6 +927,11 @@ fn run_or_defer(
     {
         return owner::defer(state, from, request, args, bytes);
     }
+    if matches!(parcel.turn, Some(SlotTurn::Forced(_)))
+        && owner::is_worth_copying(state, request, args)
+    {
+        return offload_alone(state, from, request, args, Some(SlotTurn::Copying));
+    }
     let mut visit = Visit::of(from, request, args, state.config.handler_limits);
     if may_defer && owner::is_repeatable(request.spec) {
         visit.depth = request.depth;
@@ -946,11 +951,22 @@ fn run_or_defer(
     } else if may_defer && let Some(bytes) = owner::offloaded_bytes(state, request) {
         owner::defer(state, from, request, args, bytes);
     } else {
-        let mut alone = Parcel::of_one(*request, args);
-        alone.turn = parcel.turn;
-        state.begin_offload(Offload::of_request(from, alone, None));
-        state.announce_late_reply(from, request.return_to);
+        offload_alone(state, from, request, args, parcel.turn);
     }
+}
+
+#[cold]
+fn offload_alone(
+    state: &mut LaneState,
+    from: LaneId,
+    request: &Request,
+    args: Args<'_>,
+    turn: Option<SlotTurn>,
+) {
+    let mut alone = Parcel::of_one(*request, args);
+    alone.turn = turn;
+    state.begin_offload(Offload::of_request(from, alone, None));
+    state.announce_late_reply(from, request.return_to);
 }
 
 /// Returns the depth for the requests of a connection's next command.

@@ -75,7 +75,7 @@ pub(super) fn needs_general_path(
     epoch: Epoch,
 ) -> bool {
     candidate.obstacle(&mut state.store, &state.tasks).is_some()
-        || candidate.routed.is_none_or(|key| !state.may_run_in(from, key.slot, epoch))
+        || candidate.routed.is_none_or(|key| !state.cluster.may_run_in(from, key.slot, epoch))
 }
 
 /// Runs the next request and the following ones for the same command. Returns false if the first needs the general

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringlane_base::LaneId;
 use ringlane_io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES, TICK_MS};
-use ringlane_memory::{ClientBudget, NodeMemory, SHORT_BYTES, STALL_MS_MAX, controller};
+use ringlane_memory::{ClientBudget, NodeMemory, SHORT_BYTES, STALL_MS_MAX, Sharing, controller};
 
 use crate::clients::connection::{Connection, Footprint, Phase};
 use crate::clients::replies::SendState;
@@ -182,7 +182,8 @@ impl ClientMemory {
     pub fn share_output(&mut self, connection: &mut Connection) {
         if self.budget.is_tight() && !connection.is_bound() {
             let send = &mut connection.pending_send;
-            send.is_original = self.budget.equal_outputs().share(&mut send.buffer);
+            send.is_original =
+                self.budget.equal_outputs().share(&mut send.buffer) == Sharing::Original;
             self.count(connection);
         }
     }

@@ -10,11 +10,12 @@ use ringlane_io::clock;
 use ringlane_io::reply_buffer::Stretch;
 use ringlane_message::exec_options::{ExecOptions, Outcome, Slices};
 use ringlane_message::lane_message::RemoteTransaction;
-use ringlane_message::parcel::{Named, Request, SlotTurn};
+use ringlane_message::parcel::{Named, Parcel, Request, SlotTurn};
 use ringlane_message::returns::{CommandOwner, Done};
 use ringlane_message::slots::Release;
 use ringlane_script::{Needs, PausedScript};
 use ringlane_session::reply::RespReply;
+use ringlane_store::{Detail, NoticeClasses};
 
 use crate::cold::fetches::Fetcher;
 use crate::cold::hold::{cold_bytes, is_on_disk};
@@ -24,6 +25,7 @@ use crate::multi::one_slot::exceeds_reply_limit;
 use crate::offload::helpers::{Order, Surroundings};
 use crate::offload::offloads::{Offload, Ordered, Origin};
 use crate::offload::scripts::ScriptOffload;
+use crate::replies::forced::OldValue;
 use crate::replies::owner;
 
 const CHANGED: CommandError =
@@ -84,6 +86,33 @@ impl LaneState {
             Origin::Rest { .. } | Origin::RemoteTransaction(_) => Slice::More,
         };
         self.continue_offload(index, offload, slice);
+    }
+
+    /// Has a helper run a read with an old value. That takes no lock, and changes nothing in the lane's store.
+    #[cold]
+    pub fn read_old_value(&mut self, from: LaneId, read: Box<Parcel>, old: &OldValue) {
+        let index = self.tasks.offloads.under_way.reserve();
+        let surroundings = Surroundings {
+            notices: NoticeClasses::empty(),
+            listens: Detail::Nothing,
+            ..self.surroundings(old.now)
+        };
+        let order = Box::new(Order {
+            lane: self.lane,
+            whose: CommandOwner::Offload(index),
+            commands: read,
+            position: 0,
+            may_wait: false,
+            called: false,
+            lookups: None,
+            again: false,
+            returns_copy: false,
+            surroundings,
+            entries: vec![(old.key.clone(), old.value.clone())],
+            checked_out: Vec::new(),
+        });
+        let offload = Box::new(Offload::of_request(from, Box::default(), None));
+        self.continue_offload(index, offload, Slice::CheckedOut(order));
     }
 
     /// Runs one slice of the command or transaction whose turn it is.
@@ -453,6 +482,9 @@ impl LaneState {
         }
         offload.commands = done.commands;
         let request = offload.commands.requests[offload.next];
+        if let Some(((key, value), routed)) = done.copy.zip(request.routed) {
+            owner::detach_reads(self, routed, OldValue { key, value, now: offload.now });
+        }
         let mut slices = Slices::new();
         offload.commands.slices(&request, &mut slices);
         let args = Args::new(&slices, &offload.commands.blobs);

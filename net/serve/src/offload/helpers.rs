@@ -64,6 +64,8 @@ pub struct Order {
     pub lookups: Option<Box<Lookups>>,
     /// The command was sent to a helper before.
     pub again: bool,
+    /// The lane wants a copy of the first value in `entries`.
+    pub returns_copy: bool,
     pub surroundings: Surroundings,
     /// The values of those of its keys that exist.
     pub entries: Vec<(Named, Exported)>,
@@ -171,6 +173,8 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     scratch.set_write_policy(surroundings.policy);
     scratch.set_import_mode(surroundings.import_mode);
     scratch.begin_turn(surroundings.now);
+    let mut copy = entries.first().filter(|_| order.returns_copy).cloned();
+    copy.iter_mut().for_each(|(_, it)| it.value.unshare());
     let mut shared: Vec<Named> = Vec::new();
     for (named, entry) in entries {
         let key = scratch.key(named.0, &named.1);
@@ -224,6 +228,7 @@ fn run(scratch: &mut Store, order: Order) -> Done {
         reads,
         pattern_reads: scratch.take_pattern_reads(),
         back,
+        copy,
         effects,
         notices: scratch.take_notices(),
         ticks: clock::ticks().wrapping_sub(begun),

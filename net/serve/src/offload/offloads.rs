@@ -9,7 +9,7 @@ use ringlane_io::ring::ConnectionId;
 use ringlane_message::ask::RunningFunction;
 use ringlane_message::lane_message::RemoteTransaction;
 use ringlane_message::moment::Moment;
-use ringlane_message::parcel::{Named, Parcel, Request, ReturnTo};
+use ringlane_message::parcel::{Named, Parcel, Request, ReturnTo, SlotTurn};
 use ringlane_message::returns::CommandOwner;
 use ringlane_message::slots::keys::Need;
 use ringlane_message::slots::{Returned, SlotSet};
@@ -223,6 +223,7 @@ impl Ordered {
         Box::new(Order {
             lane,
             whose,
+            returns_copy: commands.turn == Some(SlotTurn::Copying),
             commands,
             position,
             may_wait,

@@ -3,20 +3,20 @@
 //! Later commands of their pipelines may have run on other lanes, so nobody may see that a deferred request is late. Its
 //! slot is therefore set aside, and the slot's further requests join its queue. Such a request runs at once if it commutes
 //! with all that wait before it. Otherwise it waits if its client or its own reply is the cause of a wait, and in all
-//! other cases the whole queue runs, however long the replies are.
+//! other cases the whole queue runs, however long the replies are (`forced.rs`).
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 
 use ringlane_base::{KeyHash, LaneId, Slot};
-use ringlane_command::CommandError;
+use ringlane_command::{CommandError, RoutedKey};
 use ringlane_hooks::rule::{self, Rule};
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_locks::Stamp;
-use ringlane_memory::EqualOutputs;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
-use ringlane_resp::Version;
 
 use crate::replies::allowance::UNASKED_BYTES_MAX;
+use crate::replies::forced::{ForcedReplies, OldValue};
 
 /// The reply to a request whose offer was declined.
 pub const CLIENT_GONE: CommandError = CommandError::Fixed("ERR The client has disconnected");
@@ -36,6 +36,22 @@ pub struct Use {
     pub client: (LaneId, u16),
     /// The reply is known to exceed the allowance.
     pub is_long: bool,
+    /// It is a read of one key that can wait for a fetch, and needs nothing but the value.
+    pub takes_old_value: bool,
+}
+
+impl Use {
+    /// Whether the reads of this key behind the request may get the same old value as those before it.
+    fn allows_old_value_of(self, key: KeyHash) -> bool {
+        if self.writes {
+            return !rule::holds(Rule::OldValueEndsAtWrite);
+        }
+        self.takes_old_value || self.key.is_some_and(|own| own != key)
+    }
+
+    fn takes_old_value_of(self, key: KeyHash) -> bool {
+        self.takes_old_value && self.key == Some(key)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,6 +70,8 @@ pub struct Entry {
     pub stamp: Stamp,
     pub uses: Use,
     pub stage: Stage,
+    /// Set for a read that has left its queue.
+    pub old_value: Option<Arc<OldValue>>,
 }
 
 #[derive(Default)]
@@ -61,8 +79,7 @@ struct Queue {
     entries: VecDeque<Entry>,
     is_forced: bool,
     is_due: bool,
-    /// Replies for different keys or protocols often have the same length, and would displace each other.
-    forced_replies: HashMap<(Option<KeyHash>, Version), EqualOutputs>,
+    forced_replies: ForcedReplies,
 }
 
 /// One pass over the queue of a slot.
@@ -106,7 +123,8 @@ impl Scan {
 
 pub struct Deferred {
     queues: HashMap<Slot, Queue>,
-    /// The requests whose connections send nothing until they are answered, or that have no key. They need no slot.
+    /// The requests whose connections send nothing until they are answered, that have no key, or that have an old value.
+    /// They need no slot.
     unordered: HashMap<Ticket, Entry>,
     offered: HashMap<Ticket, Slot>,
     due: VecDeque<Slot>,
@@ -189,16 +207,56 @@ impl Deferred {
         self.queues.entry(slot).and_modify(|queue| queue.is_forced = true);
     }
 
-    /// Lets the reply of a forced read share its memory with an equal one of its queue. One write can force hundreds of
-    /// reads, and their replies pile up until their clients read them.
+    /// Lets the reply of a forced read share its memory with an equal one of its queue.
     #[cold]
     pub fn share_forced_reply(&mut self, slot: Slot, request: &Request, reply: &mut ReplyBuffer) {
         if let Some(queue) = self.queues.get_mut(&slot) {
-            let kind = (request.routed.map(|key| key.hash), request.version);
-            let earlier = queue.forced_replies.entry(kind).or_default();
-            earlier.expect(reply.len());
-            earlier.share(reply);
+            queue.forced_replies.add(request, reply);
         }
+    }
+
+    /// If the forced reads of a key have had different replies, estimates the bytes of replies that an old value would save.
+    /// Returns None unless that exceeds the allowance of one request.
+    pub fn bytes_saved_by_old_value(&mut self, key: RoutedKey) -> Option<usize> {
+        let queue = self.queues.get_mut(&key.slot)?;
+        let mean_bytes = queue.forced_replies.take_mean_bytes(key.hash)?;
+        let uses = queue.entries.iter().map(|it| it.uses);
+        let reads = uses
+            .take_while(|it| it.allows_old_value_of(key.hash))
+            .filter(|it| it.takes_old_value_of(key.hash));
+        Some(reads.count().saturating_mul(mean_bytes)).filter(|bytes| self.exceeds(*bytes, 1))
+    }
+
+    /// Gives an old value to the next reads of its key, up to the first that `accepts` refuses. Returns the senders and the
+    /// addresses of those that still need an offer.
+    pub fn detach_reads(
+        &mut self,
+        key: RoutedKey,
+        old_value: &Arc<OldValue>,
+        accepts: impl Fn(&Entry) -> bool,
+    ) -> Vec<(LaneId, ReturnTo)> {
+        let Some(queue) = self.queues.get_mut(&key.slot) else { return Vec::new() };
+        let (mut is_open, mut unoffered) = (true, Vec::new());
+        for mut entry in std::mem::take(&mut queue.entries) {
+            let is_read = entry.uses.takes_old_value_of(key.hash);
+            is_open &= entry.uses.allows_old_value_of(key.hash) && (!is_read || accepts(&entry));
+            if !is_open || !is_read {
+                queue.entries.push_back(entry);
+                continue;
+            }
+            self.offered.remove(&entry.ticket);
+            entry.old_value = Some(Arc::clone(old_value));
+            if entry.stage == Stage::Joined {
+                entry.stage = Stage::Offered;
+                unoffered.push((entry.ticket.0, entry.parcel.requests[0].return_to));
+            }
+            if entry.stage == Stage::Offered {
+                self.unordered.insert(entry.ticket, entry);
+            } else {
+                self.due_unordered.push_back(entry);
+            }
+        }
+        unoffered
     }
 
     /// Has the queue of a slot scanned.

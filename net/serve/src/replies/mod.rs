@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `allowance.rs` | how long a reply may be without a fetch |
 //! | `deferred.rs`, `owner.rs` | the requests that wait at their owner, and how the lane runs them |
+//! | `forced.rs` | the memory of the reads that cannot wait there any longer |
 //! | `offers.rs`, `fetch.rs` | the offers for a lane's clients, and when the lane fetches them |
 //! | `returned.rs` | the transactions that wait at their client's lane instead |
 //!
@@ -21,6 +22,7 @@
 pub mod allowance;
 pub mod deferred;
 pub mod fetch;
+pub mod forced;
 pub mod offers;
 pub mod owner;
 pub mod returned;

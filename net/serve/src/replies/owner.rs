@@ -4,8 +4,10 @@
 //! thread, and a script with long replies are deferred before they run. Other writes are never deferred: a pop frees as
 //! much as it returns.
 
+use std::sync::Arc;
+
 use ringlane_base::{KeyHash, LaneId, Slot};
-use ringlane_command::{Access, Args, CommandSpec, Flags, FormedKeys, Keys, Run};
+use ringlane_command::{Access, Args, CommandSpec, Flags, FormedKeys, Keys, RoutedKey, Run};
 use ringlane_io::clock;
 use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use ringlane_locks::{Stamp, Waiter};
@@ -21,6 +23,7 @@ use crate::nodes::wire::{address_of, id_of, without_depth};
 use crate::replies::allowance::{AWAITED_DEPTH, UNASKED_BYTES_MAX};
 use crate::replies::deferred::{CLIENT_GONE, Entry, Scan, Stage, Ticket, Use};
 use crate::replies::fetch;
+use crate::replies::forced::OldValue;
 use crate::shared::cluster_state::SharedClusterState;
 use crate::shared::state::Running;
 
@@ -109,14 +112,61 @@ pub fn defer(state: &mut LaneState, from: LaneId, request: &Request, args: Args<
     if let Some(slot) = slot.filter(|slot| !state.tasks.locks.is_set_aside(*slot)) {
         set_aside(state, slot);
     }
-    state.metrics.stats.requests_deferred += 1;
     // The discarded read may have found its key expired.
     state.notify_key_changes();
-    let offer = Offer { owner: state.lane, ticket: request.return_to, bytes };
+    make_offer(state, from, request.return_to, bytes);
+}
+
+fn make_offer(state: &mut LaneState, from: LaneId, ticket: ReturnTo, bytes: usize) {
+    state.metrics.stats.requests_deferred += 1;
+    let offer = Offer { owner: state.lane, ticket, bytes };
     if from == state.lane {
         fetch::on_offer(state, offer.ticket, offer);
     } else {
         state.exchange.mailer.post(from, LaneMessage::Offer(Box::new((offer.ticket, offer))));
+    }
+}
+
+/// Whether the collection of a forced read takes less memory than the replies of the reads behind it probably would.
+#[cold]
+pub fn is_worth_copying(state: &mut LaneState, request: &Request, args: Args<'_>) -> bool {
+    let LaneState { tasks, store, .. } = state;
+    let may_copy = tasks.offloads.has_helpers() && needs_only_its_value(request, args.len() - 1);
+    let routed = request.routed.filter(|_| may_copy);
+    let Some(saved_bytes) = routed.and_then(|it| tasks.deferred.bytes_saved_by_old_value(it))
+    else {
+        return false;
+    };
+    let key = store.key(request.database, &args[1]);
+    store.peek_shape(&key).is_some_and(|it| it.text_len.is_none())
+        && store.export(&key).is_some_and(|it| it.value.shared().1 < saved_bytes)
+}
+
+/// Whether a request is a read of its first argument, which involves no tracking, acknowledgement or check of rights.
+fn needs_only_its_value(request: &Request, arguments: usize) -> bool {
+    is_repeatable(request.spec)
+        && has_only_first_key(request.spec, arguments)
+        && request.has_default_options()
+        && matches!(request.return_to, ReturnTo::Place { .. })
+}
+
+fn has_only_first_key(spec: &CommandSpec, arguments: usize) -> bool {
+    (spec.keys == Keys::First && spec.formed_keys.is_none())
+        || (spec.keys == Keys::All && arguments == 1)
+}
+
+/// Lets the next reads of a key leave their queue with its old value. The read that has copied it must still hold the slot.
+#[cold]
+pub fn detach_reads(state: &mut LaneState, key: RoutedKey, old_value: OldValue) {
+    let (old_value, cluster) = (Arc::new(old_value), &state.cluster);
+    let accepts = |Entry { ticket: (from, _), parcel, .. }: &Entry| {
+        let (request, (database, name)) = (&parcel.requests[0], &old_value.key);
+        request.database == *database
+            && parcel.argument(request, 0) == &name[..]
+            && cluster.may_run_in(*from, key.slot, request.epoch)
+    };
+    for (from, ticket) in state.tasks.deferred.detach_reads(key, &old_value, accepts) {
+        make_offer(state, from, ticket, UNASKED_BYTES_MAX);
     }
 }
 
@@ -172,8 +222,7 @@ fn entry(
     let request = &parcel.requests[0];
     let spec = request.spec;
     let first = if request.arguments() > 0 { parcel.argument(request, 0) } else { &[] };
-    let has_one_key = (spec.keys == Keys::First && spec.formed_keys.is_none())
-        || (spec.keys == Keys::All && request.arguments() == 1)
+    let has_one_key = has_only_first_key(spec, request.arguments())
         || (spec.runs_script() && parcel.argument(request, 1) == b"1");
     let uses = Use {
         key: request.routed.filter(|_| has_one_key).map(|key| key.hash),
@@ -181,6 +230,8 @@ fn entry(
         client: (from, request.client),
         is_long: may_defer(state, from, request)
             && long_script_bytes(state, request, first).is_some(),
+        takes_old_value: may_defer(state, from, request)
+            && needs_only_its_value(request, request.arguments()),
     };
     Entry {
         ticket: ticket_of(state, from, request.return_to),
@@ -188,6 +239,7 @@ fn entry(
         stamp,
         uses,
         stage: first_stage,
+        old_value: None,
     }
 }
 
@@ -265,7 +317,7 @@ pub fn work(state: &mut LaneState) {
 }
 
 fn run(state: &mut LaneState, entry: Entry, queue: Option<Slot>) {
-    let Entry { ticket: (from, _), mut parcel, stamp, stage, .. } = entry;
+    let Entry { ticket: (from, _), mut parcel, stamp, stage, old_value, .. } = entry;
     let request = &mut parcel.requests[0];
     if stage != Stage::Joined {
         request.depth = 0;
@@ -277,6 +329,11 @@ fn run(state: &mut LaneState, entry: Entry, queue: Option<Slot>) {
         request.return_to = without_depth(request.return_to);
     }
     let Request { return_to, version, spec, .. } = *request;
+    // The last read with an old value runs even if it is declined, so that a helper frees the value.
+    if let Some(old) = old_value.filter(|it| stage != Stage::Declined || Arc::strong_count(it) == 1)
+    {
+        return state.read_old_value(from, parcel, &old);
+    }
     if stage == Stage::Declined && is_repeatable(spec) {
         parcel.refuse(return_to, version, &CLIENT_GONE);
         parcel.clear_requests();

@@ -320,15 +320,6 @@ impl LaneState {
             || self.exchange.scans_alone(self.lane, from, request)
     }
 
-    /// Like `may_run_here`, for a simple request, which has one key and is not meant for a replica.
-    #[inline(always)]
-    pub fn may_run_in(&self, from: LaneId, slot: Slot, epoch: Epoch) -> bool {
-        let nodes = self.cluster.nodes.as_ref();
-        nodes.is_none_or(|it| {
-            Router::new(&it.table, &self.cluster.owners).may_run_in(from, slot, epoch)
-        })
-    }
-
     /// Takes work that this lane may not run. It is held if the lane may own its keys soon, and returned otherwise.
     #[cold]
     pub fn turn_away(&mut self, from: LaneId, mut work: Work) {
@@ -449,6 +440,13 @@ impl LaneState {
 }
 
 impl LaneCluster {
+    /// Like `LaneState::may_run_here`, for a simple request, which has one key and is not meant for a replica.
+    #[inline(always)]
+    pub fn may_run_in(&self, from: LaneId, slot: Slot, epoch: Epoch) -> bool {
+        let nodes = self.nodes.as_ref();
+        nodes.is_none_or(|it| Router::new(&it.table, &self.owners).may_run_in(from, slot, epoch))
+    }
+
     pub fn on_settled(&mut self, from: LaneId, version: u64) {
         if let Some(nodes) = &mut self.nodes {
             nodes.table.end_handovers(from, version);

@@ -14,6 +14,8 @@ pub const ONE_SLOT_SEED: u64 = 1 << 34;
 
 /// The seeds with this bit use `Workload::favour_order`.
 pub const ORDER_SEED: u64 = 1 << 31;
+/// The seeds with this bit use `Workload::favour_ranges`.
+pub const RANGES_SEED: u64 = 1 << 28;
 
 pub const CHANNELS: [&str; 3] = ["foo", "bar", "baz"];
 /// The limits on one client's requests in a round, and on the keys of a request. `history` supports at most 128 steps.
@@ -30,6 +32,7 @@ enum Kind {
     Get,
     StringKey,
     ListKey,
+    Range,
     Push,
     ManyKeys,
     SetMany,
@@ -161,6 +164,14 @@ impl Workload {
         self
     }
 
+    /// In seeds with `RANGES_SEED`, makes most requests reads of one list, so that they get its old value.
+    pub fn favour_ranges(mut self, seed: u64) -> Self {
+        if seed & RANGES_SEED != 0 {
+            self.kinds.resize(4 * self.kinds.len(), Kind::Range);
+        }
+        self
+    }
+
     /// In seeds with a `Scenario`, makes multi-lane commands contend for a few slots.
     pub fn contend(mut self, seed: u64) -> Self {
         if let Some(scenario) = Scenario::of(seed) {
@@ -241,6 +252,7 @@ impl Workload {
             (Kind::StringKey, _) => format!("APPEND {string} {value}"),
             (Kind::ListKey, 0) => format!("LPOP {list}"),
             (Kind::ListKey, _) => format!("LRANGE {list} 0 -1"),
+            (Kind::Range, _) => format!("LRANGE {} 0 -1", self.lists[0]),
             (Kind::ManyKeys, 0) => return self.with_any_keys("DEL"),
             (Kind::ManyKeys, 1) => return self.with_any_keys("EXISTS"),
             (Kind::ManyKeys, _) => format!("MGET {}", self.some_strings().join(" ")),

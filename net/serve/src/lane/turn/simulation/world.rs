@@ -165,6 +165,7 @@ impl World {
                 .favour_reads(seed)
                 .favour_one_slot(seed)
                 .favour_order(seed)
+                .favour_ranges(seed)
                 .contend(seed),
             scenario,
             is_busy: scenario.is_some() || seed & ORDER_SEED != 0,
