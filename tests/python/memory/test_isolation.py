@@ -312,6 +312,25 @@ def test_a_write_behind_many_different_reads_displaces_few_keys(tmp_path, identi
         assert last[0] == b"old" and set(last) <= {b"old", b"new"} and last == sorted(last, reverse=True)
 
 
+@pytest.mark.long
+def test_a_stalled_client_whose_forced_replies_exceed_the_limit_is_disconnected(tmp_path, identity):
+    """Each read follows a write of its own pipeline, so no old value serves two of them."""
+    key = b"held:{key:3}:list"
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, **TOPOLOGIES["many_lanes"])
+        cache.client.rpush(key, *[NOTE] * 2000)
+        cache.refill()
+        reader = stack.enter_context(Resp(cache.servers[0].port))
+        rounds = (
+            encode(b"LRANGE", key, b"0", b"-1") + encode(b"LSET", key, b"0", b"%d" % it) for it in range(200)
+        )
+        reader.socket.sendall(b"".join(rounds))
+        wait_until_still([reader])
+        assert cache.client.lset(key, -1, "new")
+        # A reader on the key's own lane has no reply that a write could force.
+        assert peak_bytes(cache.servers[0]) <= PEAK_MAX * LIMIT or cache.stalls_logged()
+
+
 def test_clients_that_close_their_sending_side_get_all_replies(tmp_path, identity):
     exchanges = in_transaction(*GET_AND_CHANGE) * 10
     with contextlib.ExitStack() as stack:

@@ -3,7 +3,7 @@
 
 use ringlane_command::CommandError;
 use ringlane_io::ring::ConnectionId;
-use ringlane_memory::{LATE_STALL_MS_MAX, Reservation, STALL_MS_MAX};
+use ringlane_memory::{LATE_STALL_MS_MAX, Reservation, STALL_MS_MAX, Standing};
 use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
@@ -53,10 +53,12 @@ impl LaneState {
         }
     }
 
-    /// While others wait for memory, closes the connections that have stalled for `STALL_MS_MAX`, the largest first.
+    /// While others wait for memory, closes the connections that have stalled for `STALL_MS_MAX`, the largest first. They
+    /// wait for the client budget, or for the account once replies that could not wait have taken the process beyond its limit.
     pub fn disconnect_stalled_clients(&mut self) {
         let (now, memory) = (self.store.now().steady.0, &self.clients.client_memory);
-        if !memory.budget().is_awaited() {
+        let is_overdrawn = self.shared.memory.account().standing() >= Standing::Overdrawn;
+        if !memory.budget().is_awaited() && !is_overdrawn {
             return;
         }
         let overdrafts = [Which::Main, Which::Spare].map(|it| memory.overdraft(it));
@@ -78,7 +80,8 @@ impl LaneState {
         for (_, id) in self.clients.largest(is_stalled) {
             let connection = self.clients.connections.running(id);
             if connection.stalled_ms(now) > stall_ms_max(connection)
-                && self.clients.client_memory.is_spent()
+                && (self.clients.client_memory.is_spent()
+                    || (is_overdrawn && overdrafts.contains(&Some(id))))
             {
                 self.disconnect_for_memory(
                     id,
