@@ -49,6 +49,7 @@ pub struct Surroundings {
 }
 
 /// A command to run.
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]
 pub struct Order {
     pub lane: LaneId,
     pub whose: CommandOwner,
@@ -174,7 +175,9 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     scratch.set_import_mode(surroundings.import_mode);
     scratch.begin_turn(surroundings.now);
     let mut copy = entries.first().filter(|_| order.returns_copy).cloned();
-    copy.iter_mut().for_each(|(_, it)| it.value.unshare());
+    if let Some((_, entry)) = &mut copy {
+        entry.value.unshare();
+    }
     let mut shared: Vec<Named> = Vec::new();
     for (named, entry) in entries {
         let key = scratch.key(named.0, &named.1);
