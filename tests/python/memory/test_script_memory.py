@@ -3,6 +3,7 @@
 import pytest
 import redis
 
+from support.cluster import PATIENCE_SECONDS
 from support.server import Server
 
 # It holds so many megabytes.
@@ -29,5 +30,8 @@ def test_no_key_is_evicted_for_what_a_script_borrows():
 def test_a_script_that_writes_beyond_maxmemory_finishes():
     """Its keys cannot be evicted before it ends, so waiting for memory would be in vain."""
     script = "for n = 1, 200000 do redis.call('SET', '{tag}' .. n, ARGV[1]) end return 1"
-    with Server(lanes=4, maxmemory="96mb") as server, redis.Redis(port=server.port) as client:
+    with (
+        Server(lanes=4, maxmemory="96mb") as server,
+        redis.Redis(port=server.port, socket_timeout=PATIENCE_SECONDS) as client,
+    ):
         assert client.eval(script, 0, bytes(1000)) == 1
