@@ -599,7 +599,6 @@ fn concurrent_large_values_stay_within_their_memory_share_and_all_arrive() {
 fn a_batch_over_its_time_budget_defers_the_rest_of_a_pipeline() {
     let mut bench = Bench::new(&[]);
     // Every command exceeds the time budget of a batch.
-    bench.lane.state.clients.client_memory.set_limit(1 << 30);
     bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let large = "x".repeat(20_000);
@@ -871,7 +870,6 @@ fn a_cut_parcel_is_finished_before_further_messages_from_its_lane() {
     const REQUESTS: u32 = 9;
     let mut bench = Bench::new(&[]);
     // Every request exceeds the time budget of a batch.
-    bench.lane.state.clients.client_memory.set_limit(1 << 30);
     bench.lane.state.config.batch_ticks = 0;
     let (_, mut client) = bench.connect();
     let (mut first, mut second) = (Box::<Parcel>::default(), Box::<Parcel>::default());
