@@ -318,7 +318,8 @@ def test_a_stalled_client_whose_forced_replies_exceed_the_limit_is_disconnected(
     key = b"held:{key:3}:list"
     with contextlib.ExitStack() as stack:
         cache = Cache(stack, tmp_path, identity, **TOPOLOGIES["many_lanes"])
-        cache.client.rpush(key, *[NOTE] * 2000)
+        for _ in range(10):
+            cache.client.rpush(key, *[NOTE] * 1000)
         cache.refill()
         reader = stack.enter_context(Resp(cache.servers[0].port))
         rounds = (
