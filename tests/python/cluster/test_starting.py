@@ -74,12 +74,21 @@ def check_forwarding(session, layout):
     assert session("GET {t}a") == "3"
 
 
+def is_flushed(session):
+    """A flush gets CLUSTERDOWN while any shard is being handed over, and the client has to repeat it."""
+    reply = session("FLUSHALL")
+    assert reply == "OK" or reply.startswith("CLUSTERDOWN"), reply
+    return reply == "OK"
+
+
 def check_lane_port(session, layout):
     for question in MAPS:
         assert_whole(question, session(question))
     assert session("GET", KEYS[0]).startswith("MOVED")
     if layout == "spread":
-        assert (session("DBSIZE"), session("RANDOMKEY"), session("FLUSHALL")) == (0, None, "OK")
+        assert session("DBSIZE") == 0
+        assert session("RANDOMKEY") is None
+        until(lambda: is_flushed(session))
 
 
 def check_status(cluster, port, layout):

@@ -41,6 +41,8 @@ class Server:
         inherited = {k: v for k, v in os.environ.items() if k in own or not k.startswith("RINGLANE_")}
         self.environment = inherited | (environment or {})
         self.expected_code = 0
+        # The ready line fills these in. A server that was only launched has none.
+        self.lane_ports, self.memcached_port, self.memcached_tls_port = [], 0, 0
         # Called in the server's process before it begins.
         self.prepare = prepare
 
