@@ -50,6 +50,8 @@ pub enum Event {
 
 pub struct Caching {
     pub(crate) leases: Leases,
+    /// A reader has been given a lease's token since `take_new_token` was last called.
+    pub(crate) has_new_token: bool,
     pub(crate) hot_copies: HotCopies,
     /// Removes invalidated entries.
     pub(crate) sweep: Walk,

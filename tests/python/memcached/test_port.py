@@ -134,6 +134,18 @@ def test_a_lease_is_won_once_and_filled_with_its_token(empty_ports):
         assert winner.ask(b"mg k v\r\n") == b"VA 3 Z X\r\nnew\r\n"
 
 
+def test_a_pipeline_wins_the_lease_of_each_long_stale_item(empty_ports):
+    keys, value = [b"page:%d" % number for number in range(300)], b"x" * 10_000
+    with Wire(empty_ports[0]) as wire:
+        for key in keys:
+            assert wire.ask(store(key, value)) == b"STORED\r\n"
+            assert wire.ask(b"md %s I\r\n" % key) == b"HD\r\n"
+        wire.send(b"".join(b"mg %s v\r\n" % key for key in keys))
+        for _ in keys:
+            assert wire.line() == b"VA 10000 X W\r\n"
+            assert wire.line() == value + b"\r\n"
+
+
 def test_the_limit_of_a_value_is_a_setting():
     with running(memcached_item_max="2mb") as (_, wire, client):
         assert wire.ask(store(b"k", bytes(2 << 20))) == b"STORED\r\n"

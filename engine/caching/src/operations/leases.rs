@@ -67,6 +67,7 @@ impl Caching {
             (entries.next_stamp(key.slot), self.suspect_until(entries, key, false));
         let (state, end) = (State::Held(terms.holder), entries.now().steady.plus(terms.lease_ms));
         self.leases.insert(Lease { key: (*key).into(), token, state, end, suspect_until });
+        self.has_new_token |= terms.holder == Holder::Token;
         let is_load = terms.holder == Holder::Origin;
         if let Some((class, _)) = entries.classes().find(key.bytes) {
             let counts = &mut self.counts[class];
@@ -95,6 +96,11 @@ impl Caching {
     /// The token of the key's lease, unless that has ended.
     pub fn lease_token(&self, entries: &Entries, key: &Key<'_>) -> Option<Stamp> {
         self.valid_lease(entries, key).map(|it| it.token)
+    }
+
+    /// Whether any reader has been given a token since the last call.
+    pub fn take_new_token(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_token)
     }
 
     /// Lets a lease end `lease_ms` from now. Returns false if it was void.

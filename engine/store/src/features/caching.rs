@@ -233,6 +233,10 @@ impl Store {
         self.caching.lease_token(&self.entries, key)
     }
 
+    pub fn take_new_token(&mut self) -> bool {
+        self.caching.take_new_token()
+    }
+
     #[inline(always)]
     pub fn queue_for_origin(&mut self, key: &Key<'_>, value: Option<NewValue<'_>>) {
         caching::queue_for_origin(self, key, value);

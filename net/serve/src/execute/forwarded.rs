@@ -190,8 +190,8 @@ fn run_one<'a>(
                 stats.failed(spec.id, &out.bytes[start..]);
             } else if tasks.deferred.exceeds(out.bytes.len() - start, record.depth)
                 && owner::is_repeatable(spec)
+                && owner::discard_reply(store, spec, out, mark)
             {
-                owner::discard_reply(store, out, mark);
                 return false;
             }
             outcome != Outcome::Offload

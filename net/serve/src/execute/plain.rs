@@ -503,14 +503,14 @@ impl<'a> Client<'a> {
             let out = connection.replies.reply_target();
             let mark = out.mark();
             match run_here(store, spec, args, *routed, options, None, out) {
-                Outcome::Fine
+                Outcome::Fine => {
                     if out.bytes.len() - mark.bytes_before() > self.reply_bytes_max
-                        && owner::is_repeatable(spec) =>
-                {
-                    owner::discard_reply(store, out, mark);
-                    return before(End::NeedsGeneralPath);
+                        && owner::is_repeatable(spec)
+                        && owner::discard_reply(store, spec, out, mark)
+                    {
+                        return before(End::NeedsGeneralPath);
+                    }
                 }
-                Outcome::Fine => {}
                 Outcome::Failed => self.stats.failed(spec.id, &out.bytes[mark.bytes_before()..]),
                 Outcome::Offload => return before(End::NeedsGeneralPath),
             }

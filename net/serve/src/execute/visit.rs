@@ -112,9 +112,11 @@ impl LaneState {
         let mut ran =
             run(&mut self.store, &mut Host { scripts: &mut self.tasks.scripts, user }, out);
         if self.tasks.deferred.exceeds(out.bytes.len() - from.bytes_before(), visit.depth) {
-            self.tasks.deferred.note_discarded(out.len_since(from));
-            owner::discard_reply(&mut self.store, out, from);
-            ran = Outcome::Offload;
+            let bytes = out.len_since(from);
+            if owner::discard_reply(&mut self.store, visit.spec, out, from) {
+                self.tasks.deferred.note_discarded(bytes);
+                ran = Outcome::Offload;
+            }
         }
         let begun = std::mem::replace(ticks, clock::ticks());
         self.end_visit(visit, ran, out, from, ticks.wrapping_sub(begun));

@@ -30,7 +30,7 @@ use crate::shared::state::Running;
 /// The number of a script's first bytes that tell it from others, together with its length.
 const SCRIPT_PREFIX_BYTES: usize = 256;
 
-/// Whether a command has no effect, so that its reply may be discarded.
+/// Whether a command changes no data, so that its reply may be discarded unless it grants a lease.
 #[inline]
 pub fn is_repeatable(spec: &CommandSpec) -> bool {
     spec.access == Access::Read
@@ -41,11 +41,25 @@ pub fn is_repeatable(spec: &CommandSpec) -> bool {
 }
 
 /// Takes back the reply of a read, and the hit that it will count again.
+///
+/// It keeps the reply and returns false if the read may have taken a lease. A repeated read would find that lease busy,
+/// and nobody would refresh the value. Each lease lets at most one copied string exceed its allowance in this way.
 #[cold]
-pub fn discard_reply(store: &mut Store, out: &mut ReplyBuffer, from: Mark) {
+#[must_use]
+pub fn discard_reply(
+    store: &mut Store,
+    spec: &CommandSpec,
+    out: &mut ReplyBuffer,
+    from: Mark,
+) -> bool {
+    if spec.flags.contains(Flags::AWAITS_FILL) && spec.keys == Keys::First && store.take_new_token()
+    {
+        return false;
+    }
     out.truncate(from);
     let reads = store.reads();
     store.set_reads(Reads { hits: reads.hits.saturating_sub(1), ..reads });
+    true
 }
 
 /// Replaces the reply to a declined request, which is alone in its parcel. The scripts of a client that has left would

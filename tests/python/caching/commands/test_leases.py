@@ -146,6 +146,14 @@ def test_a_stale_value_is_served_while_one_caller_refreshes_it(call):
     assert call(read)[:2] == ["miss", None]
 
 
+def test_a_pipeline_gets_the_lease_of_each_long_stale_value(call):
+    keys, value = [f"page:{number}" for number in range(300)], "x" * 10_000
+    call.each(f"SET @ {value} PX {HOUR // 2}", keys)
+    replies = call.each(f"LEASE.GET @ {HOUR} STALE {HOUR}", keys)
+    assert all(reply[:2] == ["stale", value] for reply in replies)
+    assert [key for key, (_, _, token) in zip(keys, replies, strict=True) if token is None] == []
+
+
 def test_a_plain_get_refreshes_a_stale_value(deployment, call):
     call.pipeline("CLASS SET page page: lease 1h stale 1h", "SET page:1 old PX 1")
     until(lambda: call("GET page:1") is None)
