@@ -74,21 +74,12 @@ def check_forwarding(session, layout):
     assert session("GET {t}a") == "3"
 
 
-def is_flushed(session):
-    """A flush gets CLUSTERDOWN while any shard is being handed over, and the client has to repeat it."""
-    reply = session("FLUSHALL")
-    assert reply == "OK" or reply.startswith("CLUSTERDOWN"), reply
-    return reply == "OK"
-
-
 def check_lane_port(session, layout):
     for question in MAPS:
         assert_whole(question, session(question))
     assert session("GET", KEYS[0]).startswith("MOVED")
     if layout == "spread":
-        assert session("DBSIZE") == 0
-        assert session("RANDOMKEY") is None
-        until(lambda: is_flushed(session))
+        assert (session("DBSIZE"), session("RANDOMKEY"), session("FLUSHALL")) == (0, None, "OK")
 
 
 def check_status(cluster, port, layout):
@@ -133,12 +124,13 @@ def test_a_loading_node_serves_through_the_others_and_is_not_ready(disk, tmp_pat
             assert (info["loading"], info["async_loading"]) == ("0", "1")
             assert session("BGSAVE").startswith("LOADING")
             check_forwarding(session, layout)
+            # This waits for the end of all handovers, during which a flush at a lane port gets CLUSTERDOWN.
+            check_status(cluster, port, layout)
             check_lane_port(stack.enter_context(Session(lane_port, "app", "new")), layout)
             web = Web(server, basic("app", "new"))
             assert web.json(f"POST /get/{KEYS[0]}") == {"result": "old"}
             assert (web.ask("GET /health").status, web.ask("GET /ready").status) == (200, 503)
             assert subprocess.run(probe).returncode != 0
-            check_status(cluster, port, layout)
 
         server.wait_until_ready()
         cluster.wait_until_replicated(port)
