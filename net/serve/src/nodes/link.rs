@@ -985,7 +985,7 @@ mod tests {
         write_frame(link.output(), |out| out.extend_from_slice(&frame));
         while let Some((bytes, length)) = link.begin_send() {
             assert!(length <= 2 * CIPHER_BYTES_MAX);
-            // SAFETY: the bytes stay in index until `on_sent`.
+            // SAFETY: the bytes stay in place until `on_sent`.
             let taken = unsafe { std::slice::from_raw_parts(bytes, length.min(9999)) }.to_vec();
             assert_eq!(link.on_sent(taken.len() as i32), None);
             link.take_in(&taken, Millis(1));
@@ -1046,13 +1046,13 @@ mod tests {
         let id = link(&mut links);
         let link = links.get(id).expect("just made");
         link.output().extend_from_slice(b"abcdef");
-        let (index, length) = link.begin_send().expect("there are bytes");
+        let (first, length) = link.begin_send().expect("there are bytes");
         assert_eq!(length, 6);
         link.output().extend_from_slice(b"gh");
         assert!(link.begin_send().is_none() && link.is_sending);
         assert_eq!(link.on_sent(4), None);
         let (rest, length) = link.begin_send().expect("two are left");
-        assert_eq!((rest as usize - index as usize, length), (4, 2));
+        assert_eq!((rest as usize - first as usize, length), (4, 2));
         assert!(link.on_sent(2).is_none() && link.has_output());
         assert_eq!(link.begin_send().map(|(_, length)| length), Some(2));
         assert_eq!(link.on_sent(-libc::EPIPE), Some(Next::Lose));
