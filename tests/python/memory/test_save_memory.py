@@ -43,6 +43,17 @@ def test_a_save_and_a_rewrite_of_mixed_sizes(instance, lanes):
         rewrite(client)
 
 
+def test_the_first_save_and_a_load_of_a_small_cache(instance):
+    """Keys have taken the memory of the code that these run. Equal sizes let the keys measure the loss."""
+    value = NOISE[:1000]
+    keys_lost_max = 6 * MB // len(value)
+    client = instance.start(lanes=2, maxmemory=64 * MB)
+    before = fill(client, (("SET", f"key:{number}", value) for number in itertools.count()))
+    assert background_save(client) == "ok"
+    assert settled_keys(client) >= before - keys_lost_max
+    assert settled_keys(instance.restart()) >= before - keys_lost_max
+
+
 def test_a_save_of_compressed_values(instance):
     client = instance.start(lanes=4, maxmemory=LIMIT)
     client.execute_command("CLASS", "SET", "pages", "key:", "compression", "yes")
