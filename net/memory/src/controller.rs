@@ -83,6 +83,9 @@ const NEAR_MOVE_PART: usize = 512;
 /// After a load, its buffers and the lanes' spare memory are back within this time.
 const LOAD_LINGERS: Duration = Duration::from_secs(5);
 
+/// A save or a load makes about this much more of the program resident.
+const DISK_CODE_BYTES: usize = 4 << 20;
+
 /// Under `import-mode` the limit is higher by this part, of which the margin covers half.
 const IMPORT_PART: u64 = 16;
 
@@ -149,7 +152,7 @@ fn keep(node: &dyn Node) {
     while memory.empty.get().is_none() && !node.has_stopped() {
         std::thread::park_timeout(CHECK_INTERVAL_SHORT);
     }
-    let mut has_released = false;
+    let (mut has_released, mut was_disk_busy) = (false, false);
     while !node.has_stopped() {
         let measurement = memory.account().begin_measurement();
         let setting = *memory.lock_limit();
@@ -159,6 +162,13 @@ fn keep(node: &dyn Node) {
         let is_disk_busy =
             node.is_saving() || loaded_at.is_some_and(|at| at.elapsed() < LOAD_LINGERS);
         let disk = Disk { is_loading: node.is_loading(), is_busy: is_disk_busy };
+        let evicts = memory.evicts_all_keys.load(Ordering::Relaxed);
+        let has_disk_finished =
+            std::mem::replace(&mut was_disk_busy, is_disk_busy) && !is_disk_busy;
+        // The margin is about to be kept free again, so keys would have to make room for that code.
+        if has_disk_finished && has_released && evicts && setting.is_some_and(covers_disk_code) {
+            program_pages::release();
+        }
         let lent = node.lent_to_scripts();
         let resident = measure(memory, setting, lent, disk, &mut reading, headroom.as_mut());
         let used = if setting.is_some() {
@@ -179,7 +189,7 @@ fn keep(node: &dyn Node) {
         node.measure_cores();
         let near = resident > limit - limit / NEAR_PART;
         // Keys take the place of these pages, and have to make room again for those that return.
-        if near && !has_released && memory.evicts_all_keys.load(Ordering::Relaxed) {
+        if near && !has_released && evicts {
             has_released = true;
             program_pages::release();
         }
@@ -193,6 +203,12 @@ fn keep(node: &dyn Node) {
             CHECK_INTERVAL_LONG
         });
     }
+}
+
+/// Whether the half of the margin that a save may use has room for its code. Under a lower limit that code stays resident, or
+/// every save would evict keys for it.
+fn covers_disk_code(limit: u64) -> bool {
+    bytes(limit) / MARGIN_PART / 2 >= DISK_CODE_BYTES
 }
 
 /// Sets the room in the account, and wakes the lanes that wait for it. They may have to evict first.

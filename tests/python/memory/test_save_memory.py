@@ -25,6 +25,7 @@ from support.persistence import Instance, background_save, rewrite, wait_until_i
 
 pytestmark = pytest.mark.long
 LIMIT = limit_for(1)
+EQUAL_BYTES = 1000
 
 
 def check_save(instance, limit=LIMIT):
@@ -43,12 +44,24 @@ def test_a_save_and_a_rewrite_of_mixed_sizes(instance, lanes):
         rewrite(client)
 
 
+def equal_sets():
+    """With equal sizes, a few large values cannot make all the room that a save takes."""
+    return (("SET", f"key:{number}", NOISE[:EQUAL_BYTES]) for number in itertools.count())
+
+
+def test_saves_of_equal_sizes(instance):
+    """Keys have taken the memory of the code that a save runs."""
+    client, commands = instance.start(lanes=2, maxmemory=LIMIT), equal_sets()
+    fill(client, commands)
+    for _ in range(2):
+        check_save(instance)
+        write(client, commands, 8 * MB)
+
+
 def test_the_first_save_and_a_load_of_a_small_cache(instance):
-    """Keys have taken the memory of the code that these run. Equal sizes let the keys measure the loss."""
-    value = NOISE[:1000]
-    keys_lost_max = 6 * MB // len(value)
+    keys_lost_max = 6 * MB // EQUAL_BYTES
     client = instance.start(lanes=2, maxmemory=64 * MB)
-    before = fill(client, (("SET", f"key:{number}", value) for number in itertools.count()))
+    before = fill(client, equal_sets())
     assert background_save(client) == "ok"
     assert settled_keys(client) >= before - keys_lost_max
     assert settled_keys(instance.restart()) >= before - keys_lost_max
