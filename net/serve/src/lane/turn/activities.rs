@@ -299,7 +299,10 @@ activities! {
         };
         "disk_copy" within SLICE_BYTES "bytes",
             due |lane| lane.state.cluster.stream.is_copy_due(&lane.state.store) && !lane.is_stream_congested(),
-            slice |lane| disk::copy_slice(&mut lane.state.cluster, &mut lane.state.store, &lane.state.shared);
+            slice |lane| {
+                disk::copy_slice(&mut lane.state.cluster, &mut lane.state.store, &lane.state.shared);
+                lane.spare_memory.note_copy();
+            };
         "users" within SLICE_US "microseconds",
             due |lane| lane.state.clients.logins.is_review_due(), slice |lane| { review::slice(&mut lane.state); };
         "unpaused" within RESUMED_PER_SLICE "connections",

@@ -4,6 +4,9 @@
 //!
 //! In a cluster, heartbeats would fill the receive buffers and that cache again at once. A lane there is therefore
 //! *idle* after a period with little traffic and no requests, and then keeps few of those buffers and no cache.
+//!
+//! A save fills that cache in all lanes at once, which would evict keys. Under `maxmemory`, a lane therefore empties it
+//! at each tick while it copies keys for the disk.
 
 use std::mem::MaybeUninit;
 
@@ -37,6 +40,8 @@ pub(super) struct SpareMemory {
     before: Activity,
     steps_left: usize,
     is_idle: bool,
+    /// The lane has copied keys for the disk since its last tick.
+    has_copied: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -47,6 +52,10 @@ struct Activity {
 }
 
 impl SpareMemory {
+    pub(super) fn note_copy(&mut self) {
+        self.has_copied = true;
+    }
+
     /// The position in `STEPS` of the step that is due, if any.
     fn next_step(&mut self, now: Millis, activity: Activity) -> Option<usize> {
         let is_quiet = activity.turns.wrapping_sub(self.before.turns) < QUIET_TURNS_MAX;
@@ -54,7 +63,7 @@ impl SpareMemory {
         self.is_idle &= is_idle;
         if now.since(self.began) >= PERIOD_MS {
             let steps_left = if is_quiet { STEPS.len() } else { 0 };
-            *self = Self { began: now, before: activity, steps_left, is_idle };
+            *self = Self { began: now, before: activity, steps_left, is_idle, ..*self };
         }
         self.steps_left = self.steps_left.checked_sub(1)?;
         Some(STEPS.len() - 1 - self.steps_left)
@@ -77,6 +86,12 @@ impl Lane {
         }
         if let Some(allocator) = allocator().filter(|_| self.spare_memory.is_idle != was_idle) {
             (allocator.set_thread_cache)(was_idle);
+        }
+        if std::mem::take(&mut self.spare_memory.has_copied)
+            && state.config.live.maxmemory.is_some()
+            && let Some(allocator) = allocator()
+        {
+            (allocator.flush_thread_cache)();
         }
         step.inspect(|step| STEPS[*step](self)).is_some()
     }
