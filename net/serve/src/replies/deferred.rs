@@ -8,6 +8,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
+use foldhash::fast::FixedState;
 use ringlane_base::{KeyHash, LaneId, Slot};
 use ringlane_command::{CommandError, RoutedKey};
 use ringlane_hooks::rule::{self, Rule};
@@ -88,28 +89,45 @@ pub struct Scan {
     /// In the layout `spread`, only the requests of one client have an order.
     is_order_shared: bool,
     /// The keys and clients of the entries that stay, and the keys that those write. None stands for several keys.
-    used: HashSet<(Option<KeyHash>, (LaneId, u16))>,
-    clients: HashSet<(LaneId, u16)>,
-    keys: HashMap<Option<KeyHash>, bool>,
+    used: HashSet<(Option<KeyHash>, (LaneId, u16)), FixedState>,
+    clients: HashSet<(LaneId, u16), FixedState>,
+    keys: HashMap<Option<KeyHash>, bool, FixedState>,
     has_writes: bool,
+    /// The entries that stay and are not in those tables yet. Most scans follow a fetch, and never need the tables.
+    unindexed: Vec<Use>,
 }
 
 impl Scan {
     pub fn new(slot: Slot, is_order_shared: bool) -> Self {
-        let (used, clients, keys) = (HashSet::new(), HashSet::new(), HashMap::new());
-        Self { slot, is_order_shared, used, clients, keys, has_writes: false }
+        let (used, clients, keys, unindexed) = Default::default();
+        Self { slot, is_order_shared, used, clients, keys, has_writes: false, unindexed }
     }
 
-    fn keep(&mut self, Use { key, writes, client, .. }: Use) {
-        self.used.insert((key, client));
-        self.clients.insert(client);
-        *self.keys.entry(key).or_default() |= writes;
-        self.has_writes |= writes;
+    fn keep(&mut self, uses: Use) {
+        self.unindexed.push(uses);
+    }
+
+    fn index(&mut self) {
+        self.used.reserve(self.unindexed.len());
+        self.clients.reserve(self.unindexed.len());
+        for Use { key, writes, client, .. } in self.unindexed.drain(..) {
+            self.used.insert((key, client));
+            self.clients.insert(client);
+            *self.keys.entry(key).or_default() |= writes;
+            self.has_writes |= writes;
+        }
+    }
+
+    /// Whether a request of this client stays.
+    fn has_client(&mut self, client: (LaneId, u16)) -> bool {
+        self.index();
+        self.clients.contains(&client)
     }
 
     /// Whether a request has to follow one that stays. A client's reads of one key keep their order too, because the key
     /// may expire in between.
-    fn conflicts(&self, Use { key, writes, client, .. }: Use) -> bool {
+    fn conflicts(&mut self, Use { key, writes, client, .. }: Use) -> bool {
+        self.index();
         if key.is_none() {
             let has_others = self.has_writes || (writes && !self.keys.is_empty());
             return self.clients.contains(&client) || (self.is_order_shared && has_others);
@@ -332,7 +350,7 @@ impl Deferred {
             if stage != Stage::Offered && !conflicts {
                 return queue.entries.remove(*position);
             }
-            queue.is_forced = is_joined && !uses.is_long && !scan.clients.contains(&uses.client);
+            queue.is_forced = is_joined && !uses.is_long && !scan.has_client(uses.client);
             scan.keep(uses);
             *position += 1;
         }
