@@ -6,7 +6,7 @@
 //! | `shared.rs`, `account.rs` | what each lane uses and may use, and the room that the node has left; start here |
 //! | `controller.rs`, `overdraft.rs` | the thread that measures the process, and what it grants the node's account |
 //! | `headroom.rs` | the memory that a cluster node keeps free for bursts |
-//! | `program_pages.rs` | giving back the code that only the start has needed |
+//! | `program_pages.rs` | giving back the code that only the start, a save or a load has needed |
 //! | `credit.rs` | a lane's reservations from that account |
 //! | `reservation.rs` | the room for memory that cannot be evicted |
 //! | `throttle.rs` | when a cluster node's lane holds back the requests of other lanes and nodes too |

@@ -1,5 +1,5 @@
 //! This file makes a lane with little traffic give back the memory that it keeps for speed: its buffers, its scratch
-//! store, its scripts' garbage, the unused part of its stack and its cache of the allocator. A busy lane only
+//! store, its scripts' garbage, the unused part of its stack and its cache of the allocator. A busy lane
 //! fits its receive buffers to `maxmemory`.
 //!
 //! In a cluster, heartbeats would fill the receive buffers and that cache again at once. A lane there is therefore
