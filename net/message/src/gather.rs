@@ -154,6 +154,18 @@ impl<L> Gather<L> {
         self.remaining -= 1;
     }
 
+    /// Prepares for a long wait. Its buffers come from a pool, and may have grown for a much longer reply.
+    pub fn release_spare_capacity(&mut self) {
+        if let Kind::Replies { replies, repeatable, .. } = &mut self.kind {
+            if replies.bytes.capacity() > 2 * replies.bytes.len() {
+                replies.bytes.shrink_to_fit();
+            }
+            if let Some(read) = repeatable {
+                read.command.replies = ReplyBuffer::default();
+            }
+        }
+    }
+
     /// Counts a part that adds nothing to the reply.
     pub fn add_confirmation(&mut self) {
         self.remaining -= 1;

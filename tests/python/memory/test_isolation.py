@@ -84,6 +84,8 @@ IN_CI = {
     "one_lane-pipelined_scripts-resp",
     "one_lane-half_sets-resp",
     "many_lanes-hgetall_burst-resp",
+    "many_lanes-pipelined_hot-resp",
+    "many_lanes-pipelined_mgets-resp",
     "many_lanes-unread_large-tls",
     "many_lanes-get_popular-memcached",
     "many_lanes-get_popular-http",

@@ -27,7 +27,9 @@ PREFIX = "held:"
 POPULAR_TAG = b"key:0"
 LARGE = {b"held:{key:%d}:large" % number: TEXT[number : number + 1_000_000] for number in range(12)}
 SHORT = {b"held:short:%d" % number: TEXT[number : number + 4000] for number in range(100)}
-STRINGS = LARGE | SHORT
+# These are as long as strings get before a reply shares them with the store.
+MEDIUM = {b"held:medium:%d" % number: TEXT[number : number + 15_000] for number in range(32)}
+STRINGS = LARGE | SHORT | MEDIUM
 POPULAR = next(iter(LARGE))
 HASH, WIDE_HASH = b"held:{key:0}:hash", b"held:{key:0}:wide"
 FIELDS = {b"%03d" % number: TEXT[:4000] for number in range(250)}
@@ -237,6 +239,23 @@ def mgets(protocol, number):
     return [protocol.mget(*some(LARGE, number % len(LARGE), 4))]
 
 
+def pipelined_mgets(protocol, number):
+    return [protocol.mget(*some(MEDIUM, (number + step) % len(MEDIUM), 8)) for step in range(50)]
+
+
+def misses(*_):
+    """A connection from a pool has had other replies, which suggest that its next ones are short too."""
+    return [(encode(b"GET", b"held:none:%d" % number), b"$-1\r\n") for number in range(8)]
+
+
+def hot_gets(protocol, _):
+    return [protocol.get(next(iter(MEDIUM)))] * 400
+
+
+def hot_gets_and_misses(protocol, number):
+    return hot_gets(protocol, number)[:20] + misses(protocol, number)
+
+
 def scripts(_, number):
     script = b"return redis.call('GET', KEYS[1])"
     return [(encode(b"EVAL", script, b"1", key), Resp.get(key)[1]) for key in some(LARGE, number, 8)]
@@ -299,6 +318,8 @@ class Demand:
     prepare: Callable | None = None
     # Returns the commands of another client, which these clients listen to.
     produce: Callable | None = None
+    # Returns the exchanges that a client has completed before the burst.
+    earlier: Callable = lambda *_: []
 
 
 def listeners(exchange, produce):
@@ -314,6 +335,8 @@ DEMANDS = {
     "set_burst": Demand(100, sets, 1),
     "pipelined_large": Demand(24, gets(LARGE, 8), 8),
     "pipelined_4kb": Demand(32, gets(SHORT, 1000), 4),
+    "pipelined_hot": Demand(48, hot_gets, 6, earlier=hot_gets_and_misses),
+    "pipelined_mgets": Demand(48, pipelined_mgets, 6, earlier=misses),
     "pipelined_hgets": Demand(24, lambda *_: [HGET] * 8, 8),
     "pipelined_scripts": Demand(24, scripts, 8),
     "mget_burst": Demand(50, mgets, 4),
@@ -369,8 +392,10 @@ def pressing(server, demand, transport="resp", identity=None):
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(protocol(getattr(server, port), context)) for _ in clients]
         pool = stack.enter_context(ThreadPoolExecutor(demand.clients))
-        for connection in connections:
+        for number, connection in enumerate(connections):
             stack.callback(connection.interrupt)
+            for exchange in demand.earlier(protocol, number):
+                connection.ask(exchange)
         if demand.produce:
             for connection, exchanges in zip(connections, clients, strict=True):
                 connection.ask(*exchanges)

@@ -26,7 +26,7 @@ use crate::clients::parked::{Reason, Reasons};
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::upstream::Upstream;
 use crate::multi::queue::Transaction;
-use crate::replies::allowance::UNASKED_BYTES_MAX;
+use crate::replies::allowance::{UNASKED_BYTES_MAX, UNASKED_BYTES_MIN};
 use crate::replies::offers::Offered;
 use crate::wait::held_leases::HeldLeases;
 
@@ -40,6 +40,8 @@ const FORWARDED_BYTES_MAX: usize = 4 << 20;
 const IMPORT_BYTES_MAX: usize = 128 << 10;
 /// The reply length that is assumed until the first reply arrives.
 const FIRST_REPLY_BYTES: usize = 512;
+/// The least that is assumed for each value of an MGET, whose connection may have got only short replies so far.
+const VALUE_BYTES_MIN: usize = 32;
 /// The amount of pending output at which a connection's commands pause; see `output_pause_bytes`.
 const OUTPUT_PAUSE_BYTES: Threshold = Threshold::new(1 << 20, 200);
 /// Replaces `OUTPUT_PAUSE_BYTES` while the client budget is tight.
@@ -153,11 +155,13 @@ pub struct Connection {
     pub is_crowded_out: bool,
     pub is_budget_tight: bool,
     /// The bytes of replies that it may await from other lanes.
-    pub pipeline_bytes: usize,
+    pipeline_bytes: usize,
     /// The replies that may be outstanding after an import. It grows with each reply.
     import_window: u16,
-    /// The length of the last reply that came from another lane.
+    /// The length of the last reply that came from another lane, or of a longer one that is expected.
     pub reply_bytes: usize,
+    /// The least that each awaited request counts in `pipeline_bytes`.
+    request_bytes_min: usize,
     /// Bytes of large arguments and transactions that were sent to other lanes since the last time when no reply was owed.
     pub forwarded: usize,
     /// While replies are outstanding, a bit for each slot, modulo 64, that their commands may use. Reads of these slots
@@ -238,6 +242,7 @@ impl Connection {
             pipeline_bytes: UNASKED_BYTES_MAX,
             import_window: u16::MAX,
             reply_bytes: FIRST_REPLY_BYTES,
+            request_bytes_min: 1,
             forwarded: 0,
             busy_slots: 0,
             late_reads: LateReads::default(),
@@ -653,7 +658,7 @@ impl Connection {
         {
             1
         } else {
-            (self.pipeline_bytes / self.reply_bytes.max(1))
+            (self.pipeline_bytes / self.reply_bytes.max(self.request_bytes_min))
                 .max(PLACES_MIN)
                 .min(self.import_window.into())
         }
@@ -679,6 +684,25 @@ impl Connection {
     pub fn note_import(&mut self, bytes: usize) {
         let fitting = u16::try_from(IMPORT_BYTES_MAX.div_ceil(bytes.max(1))).unwrap_or(u16::MAX);
         self.import_window = self.import_window.min(fitting);
+    }
+
+    /// Sets the bytes of replies that it may await. While the room is rationed, a short last reply is not trusted.
+    #[inline]
+    pub fn limit_pipeline(&mut self, bytes: usize, is_rationed: bool) {
+        self.pipeline_bytes = bytes;
+        self.request_bytes_min = if is_rationed { UNASKED_BYTES_MIN } else { 1 };
+    }
+
+    /// Shrinks the window for a reply of this length, until the next reply arrives.
+    #[inline]
+    pub fn expect_reply(&mut self, bytes: usize) {
+        self.reply_bytes = self.reply_bytes.max(bytes);
+    }
+
+    /// Shrinks the window for a reply with so many values, each of which needs a request.
+    #[inline]
+    pub fn expect_values(&mut self, count: usize) {
+        self.expect_reply(count * self.request_bytes_min.max(VALUE_BYTES_MIN));
     }
 
     /// Notes that a few replies have come from other lanes, the last of this length.
@@ -994,6 +1018,21 @@ mod tests {
         assert_eq!(connection.window(), 2);
         connection.forwarded = FORWARDED_BYTES_MAX;
         assert_eq!(connection.window(), 1);
+    }
+
+    #[test]
+    fn a_short_last_reply_opens_no_long_window_while_the_room_is_rationed() {
+        let (mut connection, bytes) = (connection(), 64 * UNASKED_BYTES_MIN);
+        connection.note_replies(1, 4);
+        connection.limit_pipeline(bytes, true);
+        assert_eq!(connection.window(), 64);
+        connection.expect_values(8);
+        assert_eq!(connection.window(), 8);
+        connection.note_replies(1, 4);
+        connection.limit_pipeline(bytes, false);
+        assert_eq!(connection.window(), bytes / 4);
+        connection.expect_values(8);
+        assert_eq!(connection.window(), bytes / 8 / VALUE_BYTES_MIN);
     }
 
     #[test]

@@ -19,6 +19,7 @@ use ringlane_store::Reads;
 use crate::clients::parked::Reason;
 use crate::execute::repeated_reads;
 use crate::lane::state::{LaneClients, LaneCluster, LaneExchange, LaneState};
+use crate::replies::allowance::UNASKED_BYTES_MIN;
 use crate::shared::state::Shared;
 use crate::shared::{patterns_reply, refused_reply, region_reply};
 
@@ -204,7 +205,8 @@ fn connection_of(to: Recipient) -> ConnectionId {
 
 /// Delivers one reply to all GETs of a hot key that shared a request. The key's lane has counted one hit or miss, and
 /// the others are counted here.
-fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, reply }: SharedRead) {
+fn answer_shared_read(state: &mut LaneState, read: SharedRead) {
+    let SharedRead { places, key, class, mut reply } = read;
     let (others, is_miss) =
         (places.len() as u64 - 1, matches!(&reply.bytes[..], b"$-1\r\n" | b"_\r\n"));
     let reads =
@@ -213,6 +215,13 @@ fn answer_shared_read(state: &mut LaneState, SharedRead { places, key, class, re
     state.metrics.stats.hot_copy_hits += others;
     if let Some(get) = reply.bytes.starts_with(b"-").then(|| table::find(b"get")).flatten() {
         (0..others).for_each(|_| state.metrics.stats.failed(get.id, &reply.bytes));
+    }
+    // A shared request has no allowance, so nothing else limits the memory of long replies.
+    if reply.bytes.len() > UNASKED_BYTES_MIN {
+        reply.freeze();
+        if state.clients.client_memory.budget().is_tight() {
+            state.storage.caching.hot_copies().shared.remove(key.hash);
+        }
     }
     for (connection, sequence) in places {
         state.fill_place(connection, sequence, &reply, reply.whole());

@@ -47,6 +47,9 @@ impl LaneState {
             if let Keys::From(first) = spec.keys { (first, Merge::Sum) } else { (1, spec.merge) };
         let keys = args.len() - first;
         let depth = depth_of(self, id, keys);
+        if merge == Merge::Ordered {
+            self.clients.connections.running(id).expect_values(keys);
+        }
         let to = self.clients.reserve(id, false);
         let gather = self.exchange.begin_gather(to, merge, options.version, keys);
         repeated_reads::keep(self, gather, call, options);

@@ -457,7 +457,8 @@ impl Lane {
     fn enforce_memory_limit(&mut self) {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
-        self.state.clients.client_memory.end_turn(self.state.exchange.mailer.requests_made());
+        let (clients, mailer) = (&mut self.state.clients, &self.state.exchange.mailer);
+        clients.client_memory.end_turn(mailer.requests_made(), clients.offers.has_waiting());
         self.state.budget.request_prefault(&mut self.state.metrics.stats, &mut self.state.store);
     }
 

@@ -32,6 +32,8 @@ pub struct ClientMemory {
     short_bytes: usize,
     shared_stall_ms: u64,
     pub(super) allowances: Allowances,
+    /// At the end of the last turn, some offered replies had not been fetched.
+    has_waiting_offers: bool,
     /// The node's overdraft and its spare one, if connections of this lane have them.
     overdrafts: [Option<Overdraft>; 2],
     /// The lane is in the budget's queue of lanes with waiting connections.
@@ -76,6 +78,7 @@ impl ClientMemory {
             short_bytes: SHORT_BYTES,
             shared_stall_ms: SHARED_STALL_MS,
             allowances: Allowances::default(),
+            has_waiting_offers: false,
             overdrafts: [None; 2],
             is_in_queue: false,
             has_grown: false,
@@ -143,7 +146,8 @@ impl ClientMemory {
         connection.is_memory_constrained = self.is_over() || self.must_wait(connection);
         connection.is_budget_tight = self.budget.is_tight() && !self.has_overdraft(connection.id);
         connection.is_crowded_out = self.allowances.is_crowded_for(connection.reply_bytes);
-        connection.pipeline_bytes = self.allowances.pipeline_bytes(self.is_spent());
+        let is_rationed = self.is_rationed();
+        connection.limit_pipeline(self.allowances.pipeline_bytes(is_rationed), is_rationed);
     }
 
     /// Removes a closed connection from the totals.
@@ -164,6 +168,13 @@ impl ClientMemory {
     #[inline]
     pub fn is_spent(&self) -> bool {
         self.budget.is_spent()
+    }
+
+    /// Whether pipelines may await only a few short replies. In a burst, the budget has room for a moment whenever a reply
+    /// has been sent. That room belongs to the replies that wait at their owners, and not to further requests.
+    #[inline]
+    fn is_rationed(&self) -> bool {
+        self.is_spent() || (self.has_waiting_offers && self.budget.is_tight())
     }
 
     #[inline]
@@ -212,7 +223,7 @@ impl ClientMemory {
     #[inline]
     pub fn depths(&mut self, sent: u64, requests: usize) -> Depths {
         self.allowances.set_sent(sent);
-        self.allowances.depths(requests, self.is_spent())
+        self.allowances.depths(requests, self.is_rationed())
     }
 
     /// Returns the depth for a transaction, which is one of so many `unanswered` ones. One that exceeds its allowance runs
@@ -241,7 +252,8 @@ impl ClientMemory {
 
     /// Takes the room that the budget has left for replies, after the lane has made `sent` requests in all.
     #[inline]
-    pub fn end_turn(&mut self, sent: u64) {
+    pub fn end_turn(&mut self, sent: u64, has_waiting_offers: bool) {
+        self.has_waiting_offers = has_waiting_offers;
         self.allowances.end_turn(sent, self.budget.room_in_flight());
     }
 

@@ -2,7 +2,8 @@
 //! the allowance is `UNASKED_BYTES_MAX` divided by the depth, and a depth of 0 allows any length.
 //!
 //! The depth grows with the replies that the connection and its lane await, so all allowances together fit into the room
-//! that the client budget has left. Nothing here makes a lane wait.
+//! that the client budget has left. While that room is *rationed*, a pipeline awaits only a few short replies
+//! (`ClientMemory::is_rationed`). Nothing here makes a lane wait.
 
 use ringlane_memory::SHORT_BYTES;
 
@@ -12,6 +13,8 @@ pub const UNASKED_BYTES_MAX: usize = 512 << 10;
 const SHORT_DEPTH: usize = UNASKED_BYTES_MAX / SHORT_BYTES;
 /// The depth of a script whose connection sends nothing else until it is answered. No other request has this depth.
 pub const AWAITED_DEPTH: u8 = SHORT_DEPTH as u8 + 1;
+/// Every depth allows a reply of this length. A deferred request takes more than half as much at its owner.
+pub const UNASKED_BYTES_MIN: usize = UNASKED_BYTES_MAX >> u8::BITS;
 /// The room of a node, and the least for a lane, when the budget is spent, so that pipelines of short commands go on.
 const NODE_ROOM_BYTES_MIN: usize = 1 << 20;
 const ROOM_BYTES_MIN: usize = 64 << 10;
@@ -85,11 +88,11 @@ impl Allowances {
         self.sent.saturating_sub(self.settled) as usize
     }
 
-    /// Returns the bytes of replies that one connection may await, which must fit into the lane's room. While the budget is
-    /// spent it returns the minimum, because connections that hold little do not wait for the budget.
+    /// Returns the bytes of replies that one connection may await, which must fit into the lane's room. While the room is
+    /// rationed it returns the minimum, because connections that hold little do not wait for the budget.
     #[inline]
-    pub fn pipeline_bytes(&self, is_budget_spent: bool) -> usize {
-        if is_budget_spent { ROOM_BYTES_MIN } else { self.room_bytes.min(UNASKED_BYTES_MAX) }
+    pub fn pipeline_bytes(&self, is_rationed: bool) -> usize {
+        if is_rationed { ROOM_BYTES_MIN } else { self.room_bytes.min(UNASKED_BYTES_MAX) }
     }
 
     /// Whether replies of this length would soon exceed the allowance. Their connection then awaits one at a time, which
@@ -105,13 +108,14 @@ impl Allowances {
         self.depths(unanswered, is_budget_spent).least.min(SHORT_DEPTH) as u8
     }
 
-    /// Returns the depths for the next commands of a connection, each of which makes so many requests.
+    /// Returns the depths for the next commands of a connection, each of which makes so many requests. While the room is
+    /// rationed, those requests divide one short reply among them.
     #[inline]
-    pub fn depths(&self, requests: usize, is_budget_spent: bool) -> Depths {
+    pub fn depths(&self, requests: usize, is_rationed: bool) -> Depths {
         let of_lane =
             (self.awaited() + requests).saturating_mul(UNASKED_BYTES_MAX) / self.room_bytes;
-        let least = of_lane.max(if is_budget_spent { SHORT_DEPTH } else { 1 });
-        let step = requests * (UNASKED_BYTES_MAX / self.pipeline_bytes(is_budget_spent));
+        let least = of_lane.max(if is_rationed { requests * SHORT_DEPTH } else { 1 });
+        let step = requests * (UNASKED_BYTES_MAX / self.pipeline_bytes(is_rationed));
         Depths { least, requests, step }
     }
 }
@@ -163,6 +167,14 @@ mod tests {
                 |ahead: &usize| UNASKED_BYTES_MAX / usize::from(depths.behind(*ahead)) > 8192;
             assert_eq!((0..1000).filter(fits).count(), kilobytes / 8, "{lanes} {is_spent}");
             assert_eq!(allowances.pipeline_bytes(is_spent), kilobytes << 10);
+        }
+    }
+
+    #[test]
+    fn the_keys_of_a_command_divide_a_short_reply_while_the_room_is_rationed() {
+        for keys in [1, 2, 8] {
+            let depth = Allowances::default().depths(keys, true).behind(0);
+            assert_eq!(keys * UNASKED_BYTES_MAX / usize::from(depth), SHORT_BYTES, "{keys}");
         }
     }
 

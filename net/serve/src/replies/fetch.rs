@@ -15,16 +15,15 @@ use crate::replies::owner;
 /// Takes an offer for the reply with this address.
 pub fn on_offer(state: &mut LaneState, return_to: ReturnTo, offer: Offer) {
     let destination = match return_to {
-        ReturnTo::Place { connection, sequence } => Some((connection, sequence)),
-        ReturnTo::Part { gather, .. } => {
-            match state.exchange.gathers.find(gather).map(|it| it.to) {
-                Some(Recipient::Place { connection, sequence, .. }) => Some((connection, sequence)),
-                Some(_) | None => None,
-            }
-        }
+        ReturnTo::Place { connection, sequence } => Some((connection, sequence, 1)),
+        ReturnTo::Part { gather, .. } => state.exchange.gathers.find(gather).and_then(|gather| {
+            let Recipient::Place { connection, sequence, .. } = gather.to else { return None };
+            gather.release_spare_capacity();
+            Some((connection, sequence, gather.remaining))
+        }),
         ReturnTo::Slice { .. } => None,
     };
-    let Some((id, sequence)) = destination else { return respond(state, offer, true) };
+    let Some((id, sequence, parts)) = destination else { return respond(state, offer, true) };
     let LaneClients { connections, offers, dirty, .. } = &mut state.clients;
     let Some(connection) = connections.get(id).filter(|it| it.phase != Phase::Closing) else {
         return respond_for(state, return_to, offer, false);
@@ -32,6 +31,7 @@ pub fn on_offer(state: &mut LaneState, return_to: ReturnTo, offer: Offer) {
     offers.add(return_to, offer);
     offers.review(id);
     connection.offered.get_or_insert_default().add(sequence, return_to);
+    connection.expect_reply(offer.bytes.saturating_mul(parts));
     // The client has to read its earlier replies first, so they must not wait for this one.
     connection.replies.late = true;
     connection.mark_dirty(dirty);
@@ -104,7 +104,10 @@ fn take_next(clients: &mut LaneClients, id: ConnectionId) -> Option<(ReturnTo, O
     if !is_short && !is_urgent {
         // The reply that the client needs next may have any length.
         let is_next = !is_before(connection.replies.next_owed(), sequence);
-        let may_prefetch = bytes <= PREFETCH_BYTES_MAX && !connection.is_memory_constrained;
+        // A reply that is fetched early would stay behind when its connection passes the overdraft on.
+        let may_prefetch = bytes <= PREFETCH_BYTES_MAX
+            && !connection.is_memory_constrained
+            && !client_memory.is_spent();
         if connection.is_backed_up() || !(is_next || may_prefetch) {
             return None;
         }

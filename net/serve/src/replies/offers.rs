@@ -36,6 +36,12 @@ impl Offers {
         self.waiting.is_empty() && self.fetched.is_empty()
     }
 
+    /// Whether some replies have not been fetched.
+    #[inline]
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// Notes that a connection may have room for a further reply.
     pub fn review(&mut self, id: ConnectionId) {
         self.due.push(id);
