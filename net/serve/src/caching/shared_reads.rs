@@ -77,13 +77,6 @@ impl SharedReads {
         }
     }
 
-    /// Stops sharing the requests for a key, until it is found to be hot in a later period.
-    pub fn remove(&mut self, hash: KeyHash) {
-        if let Ok(hot) = self.keys.find_entry(hash.0, |it| it.key.hash == hash) {
-            hot.remove();
-        }
-    }
-
     pub(super) fn forget_cool_keys(&mut self) {
         self.keys.retain(|it| std::mem::take(&mut it.repeats) >= REPEATS_MIN);
     }

@@ -40,6 +40,8 @@ const FORWARDED_BYTES_MAX: usize = 4 << 20;
 const IMPORT_BYTES_MAX: usize = 128 << 10;
 /// The reply length that is assumed until the first reply arrives.
 const FIRST_REPLY_BYTES: usize = 512;
+/// The window at a slow start.
+const SLOW_START_PLACES: u16 = 32;
 /// The least that is assumed for each value of an MGET, whose connection may have got only short replies so far.
 const VALUE_BYTES_MIN: usize = 32;
 /// The amount of pending output at which a connection's commands pause; see `output_pause_bytes`.
@@ -155,13 +157,13 @@ pub struct Connection {
     pub is_crowded_out: bool,
     pub is_budget_tight: bool,
     /// The bytes of replies that it may await from other lanes.
-    pipeline_bytes: usize,
-    /// The replies that may be outstanding after an import. It grows with each reply.
-    import_window: u16,
+    pub pipeline_bytes: usize,
+    /// The replies that may be outstanding after an import or a slow start. It grows with each reply.
+    growing_window: u16,
+    /// `ClientMemory::calm_ticks` at its last slow start.
+    calm_ticks: Option<u32>,
     /// The length of the last reply that came from another lane, or of a longer one that is expected.
     pub reply_bytes: usize,
-    /// The least that each awaited request counts in `pipeline_bytes`.
-    request_bytes_min: usize,
     /// Bytes of large arguments and transactions that were sent to other lanes since the last time when no reply was owed.
     pub forwarded: usize,
     /// While replies are outstanding, a bit for each slot, modulo 64, that their commands may use. Reads of these slots
@@ -240,9 +242,9 @@ impl Connection {
             is_crowded_out: false,
             is_budget_tight: false,
             pipeline_bytes: UNASKED_BYTES_MAX,
-            import_window: u16::MAX,
+            growing_window: u16::MAX,
             reply_bytes: FIRST_REPLY_BYTES,
-            request_bytes_min: 1,
+            calm_ticks: None,
             forwarded: 0,
             busy_slots: 0,
             late_reads: LateReads::default(),
@@ -658,9 +660,9 @@ impl Connection {
         {
             1
         } else {
-            (self.pipeline_bytes / self.reply_bytes.max(self.request_bytes_min))
+            (self.pipeline_bytes / self.reply_bytes.max(1))
                 .max(PLACES_MIN)
-                .min(self.import_window.into())
+                .min(self.growing_window.into())
         }
     }
 
@@ -683,33 +685,37 @@ impl Connection {
     /// Shrinks the window for an import or a long write of this many bytes.
     pub fn note_import(&mut self, bytes: usize) {
         let fitting = u16::try_from(IMPORT_BYTES_MAX.div_ceil(bytes.max(1))).unwrap_or(u16::MAX);
-        self.import_window = self.import_window.min(fitting);
+        self.growing_window = self.growing_window.min(fitting);
     }
 
-    /// Sets the bytes of replies that it may await. While the room is rationed, a short last reply is not trusted.
+    /// Begins a slow start, unless it has had one since the client budget was last ample. Its replies before that say little
+    /// about its next ones.
     #[inline]
-    pub fn limit_pipeline(&mut self, bytes: usize, is_rationed: bool) {
-        self.pipeline_bytes = bytes;
-        self.request_bytes_min = if is_rationed { UNASKED_BYTES_MIN } else { 1 };
+    pub fn start_slowly(&mut self, calm_ticks: u32) {
+        if self.calm_ticks.replace(calm_ticks) != Some(calm_ticks) {
+            self.growing_window = self.growing_window.min(SLOW_START_PLACES);
+        }
     }
 
-    /// Shrinks the window for a reply of this length, until the next reply arrives.
-    #[inline]
-    pub fn expect_reply(&mut self, bytes: usize) {
+    /// Shrinks the window for an offered reply of this length.
+    pub fn note_offer(&mut self, bytes: usize) {
         self.reply_bytes = self.reply_bytes.max(bytes);
+        self.calm_ticks = None;
     }
 
     /// Shrinks the window for a reply with so many values, each of which needs a request.
     #[inline]
     pub fn expect_values(&mut self, count: usize) {
-        self.expect_reply(count * self.request_bytes_min.max(VALUE_BYTES_MIN));
+        let is_starting = self.growing_window < 2 * SLOW_START_PLACES;
+        let value_bytes = if is_starting { UNASKED_BYTES_MIN } else { VALUE_BYTES_MIN };
+        self.reply_bytes = self.reply_bytes.max(count * value_bytes);
     }
 
     /// Notes that a few replies have come from other lanes, the last of this length.
     #[inline]
     pub fn note_replies(&mut self, count: usize, last_bytes: usize) {
         self.reply_bytes = last_bytes;
-        self.import_window = self.import_window.saturating_add(count as u16);
+        self.growing_window = self.growing_window.saturating_add(count as u16);
     }
 
     /// Whether nothing ties the connection to its lane.
@@ -1021,18 +1027,29 @@ mod tests {
     }
 
     #[test]
-    fn a_short_last_reply_opens_no_long_window_while_the_room_is_rationed() {
-        let (mut connection, bytes) = (connection(), 64 * UNASKED_BYTES_MIN);
+    fn a_slow_start_is_repeated_only_after_a_calm_tick_or_an_offer() {
+        let (mut connection, first) = (connection(), usize::from(SLOW_START_PLACES));
+        for (calm_ticks, is_offered, window) in
+            [(0, false, first), (0, false, 2 * first), (1, false, first), (1, true, first)]
+        {
+            if is_offered {
+                connection.note_offer(1);
+            }
+            connection.start_slowly(calm_ticks);
+            assert_eq!(connection.window(), window);
+            connection.note_replies(first, 4);
+        }
+    }
+
+    #[test]
+    fn the_values_of_an_mget_are_expected_to_be_longer_during_a_slow_start() {
+        let mut connection = connection();
         connection.note_replies(1, 4);
-        connection.limit_pipeline(bytes, true);
-        assert_eq!(connection.window(), 64);
-        connection.expect_values(8);
-        assert_eq!(connection.window(), 8);
-        connection.note_replies(1, 4);
-        connection.limit_pipeline(bytes, false);
-        assert_eq!(connection.window(), bytes / 4);
-        connection.expect_values(8);
-        assert_eq!(connection.window(), bytes / 8 / VALUE_BYTES_MIN);
+        connection.expect_values(16);
+        assert_eq!(connection.window(), UNASKED_BYTES_MAX / 16 / VALUE_BYTES_MIN);
+        connection.start_slowly(0);
+        connection.expect_values(16);
+        assert_eq!(connection.window(), UNASKED_BYTES_MAX / 16 / UNASKED_BYTES_MIN);
     }
 
     #[test]

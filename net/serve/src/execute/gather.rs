@@ -216,12 +216,9 @@ fn answer_shared_read(state: &mut LaneState, read: SharedRead) {
     if let Some(get) = reply.bytes.starts_with(b"-").then(|| table::find(b"get")).flatten() {
         (0..others).for_each(|_| state.metrics.stats.failed(get.id, &reply.bytes));
     }
-    // A shared request has no allowance, so nothing else limits the memory of long replies.
+    // A shared request has no allowance, so nothing would limit the copies of a long reply.
     if reply.bytes.len() > UNASKED_BYTES_MIN {
         reply.freeze();
-        if state.clients.client_memory.budget().is_tight() {
-            state.storage.caching.hot_copies().shared.remove(key.hash);
-        }
     }
     for (connection, sequence) in places {
         state.fill_place(connection, sequence, &reply, reply.whole());

@@ -59,7 +59,7 @@ pub fn tick(state: &mut LaneState) {
     watchers.tracking.set_bytes_max(for_tracking.max(client_memory.budget().limit()));
     let lines = shared.lines.iter();
     let with_connections = lines.filter(|it| it.connections.load(Ordering::Relaxed) > 0).count();
-    client_memory.allowances.tick();
+    client_memory.tick();
     client_memory.allowances.share_room(with_connections);
     if let Some(nodes) = nodes {
         nodes.all_links_mut().trim(bytes_of(Share::Links));

@@ -34,6 +34,8 @@ pub struct ClientMemory {
     pub(super) allowances: Allowances,
     /// At the end of the last turn, some offered replies had not been fetched.
     has_waiting_offers: bool,
+    /// The number of ticks at which the budget was not tight. It wraps around.
+    calm_ticks: u32,
     /// The node's overdraft and its spare one, if connections of this lane have them.
     overdrafts: [Option<Overdraft>; 2],
     /// The lane is in the budget's queue of lanes with waiting connections.
@@ -79,6 +81,7 @@ impl ClientMemory {
             shared_stall_ms: SHARED_STALL_MS,
             allowances: Allowances::default(),
             has_waiting_offers: false,
+            calm_ticks: 0,
             overdrafts: [None; 2],
             is_in_queue: false,
             has_grown: false,
@@ -147,7 +150,10 @@ impl ClientMemory {
         connection.is_budget_tight = self.budget.is_tight() && !self.has_overdraft(connection.id);
         connection.is_crowded_out = self.allowances.is_crowded_for(connection.reply_bytes);
         let is_rationed = self.is_rationed();
-        connection.limit_pipeline(self.allowances.pipeline_bytes(is_rationed), is_rationed);
+        connection.pipeline_bytes = self.allowances.pipeline_bytes(is_rationed);
+        if is_rationed {
+            connection.start_slowly(self.calm_ticks);
+        }
     }
 
     /// Removes a closed connection from the totals.
@@ -170,7 +176,7 @@ impl ClientMemory {
         self.budget.is_spent()
     }
 
-    /// Whether pipelines may await only a few short replies. In a burst, the budget has room for a moment whenever a reply
+    /// Whether pipelines await as little as possible. In a burst, the budget has room for a moment whenever a reply
     /// has been sent. That room belongs to the replies that wait at their owners, and not to further requests.
     #[inline]
     fn is_rationed(&self) -> bool {
@@ -255,6 +261,11 @@ impl ClientMemory {
     pub fn end_turn(&mut self, sent: u64, has_waiting_offers: bool) {
         self.has_waiting_offers = has_waiting_offers;
         self.allowances.end_turn(sent, self.budget.room_in_flight());
+    }
+
+    pub fn tick(&mut self) {
+        self.allowances.tick();
+        self.calm_ticks = self.calm_ticks.wrapping_add((!self.budget.is_tight()).into());
     }
 
     #[cfg(test)]

@@ -2,7 +2,7 @@
 //! the allowance is `UNASKED_BYTES_MAX` divided by the depth, and a depth of 0 allows any length.
 //!
 //! The depth grows with the replies that the connection and its lane await, so all allowances together fit into the room
-//! that the client budget has left. While that room is *rationed*, a pipeline awaits only a few short replies
+//! that the client budget has left. While that room is *rationed*, a pipeline awaits as little as possible
 //! (`ClientMemory::is_rationed`). Nothing here makes a lane wait.
 
 use ringlane_memory::SHORT_BYTES;

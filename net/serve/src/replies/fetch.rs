@@ -31,7 +31,7 @@ pub fn on_offer(state: &mut LaneState, return_to: ReturnTo, offer: Offer) {
     offers.add(return_to, offer);
     offers.review(id);
     connection.offered.get_or_insert_default().add(sequence, return_to);
-    connection.expect_reply(offer.bytes.saturating_mul(parts));
+    connection.note_offer(offer.bytes.saturating_mul(parts));
     // The client has to read its earlier replies first, so they must not wait for this one.
     connection.replies.late = true;
     connection.mark_dirty(dirty);
