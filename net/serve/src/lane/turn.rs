@@ -458,7 +458,7 @@ impl Lane {
         self.store_is_due |= self.state.apply_budget();
         budget::throttle(&mut self.state);
         let (clients, mailer) = (&mut self.state.clients, &self.state.exchange.mailer);
-        clients.client_memory.end_turn(mailer.requests_made(), clients.offers.has_waiting());
+        clients.client_memory.end_turn(mailer.requests_made(), clients.offers.waiting_count());
         self.state.budget.request_prefault(&mut self.state.metrics.stats, &mut self.state.store);
     }
 

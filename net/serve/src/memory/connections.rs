@@ -32,8 +32,8 @@ pub struct ClientMemory {
     short_bytes: usize,
     shared_stall_ms: u64,
     pub(super) allowances: Allowances,
-    /// At the end of the last turn, some offered replies had not been fetched.
-    has_waiting_offers: bool,
+    /// The number of offered replies that had not been fetched at the end of the last turn.
+    waiting_offers: usize,
     /// The number of ticks at which the budget was not tight. It wraps around.
     calm_ticks: u32,
     /// The node's overdraft and its spare one, if connections of this lane have them.
@@ -80,7 +80,7 @@ impl ClientMemory {
             short_bytes: SHORT_BYTES,
             shared_stall_ms: SHARED_STALL_MS,
             allowances: Allowances::default(),
-            has_waiting_offers: false,
+            waiting_offers: 0,
             calm_ticks: 0,
             overdrafts: [None; 2],
             is_in_queue: false,
@@ -180,7 +180,7 @@ impl ClientMemory {
     /// has been sent. That room belongs to the replies that wait at their owners, and not to further requests.
     #[inline]
     fn is_rationed(&self) -> bool {
-        self.is_spent() || (self.has_waiting_offers && self.budget.is_tight())
+        self.is_spent() || (self.waiting_offers > 0 && self.budget.is_tight())
     }
 
     #[inline]
@@ -258,8 +258,8 @@ impl ClientMemory {
 
     /// Takes the room that the budget has left for replies, after the lane has made `sent` requests in all.
     #[inline]
-    pub fn end_turn(&mut self, sent: u64, has_waiting_offers: bool) {
-        self.has_waiting_offers = has_waiting_offers;
+    pub fn end_turn(&mut self, sent: u64, waiting_offers: usize) {
+        self.waiting_offers = waiting_offers;
         self.allowances.end_turn(sent, self.budget.room_in_flight());
     }
 

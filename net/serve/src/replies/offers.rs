@@ -36,10 +36,10 @@ impl Offers {
         self.waiting.is_empty() && self.fetched.is_empty()
     }
 
-    /// Whether some replies have not been fetched.
+    /// Returns the number of replies that have not been fetched.
     #[inline]
-    pub fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    pub fn waiting_count(&self) -> usize {
+        self.waiting.len()
     }
 
     /// Notes that a connection may have room for a further reply.
