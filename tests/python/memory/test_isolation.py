@@ -31,6 +31,7 @@ from support.demanding import (
     store_values,
     transaction,
     wait_until_still,
+    wide_mget,
 )
 from support.deployment import Caller
 from support.full_cache import MB, NOISE, PEAK_MAX, fill, reset_peak, settled_keys, write
@@ -213,6 +214,21 @@ def test_a_full_cache_withstands(cache, place, demand, transport, identity):
     assert any(attempts), "the bystander was served only after stalled clients had been disconnected"
     if cache.is_cold:
         assert cold.stats(cache.client)["cold_hits"] > 0
+
+
+def test_a_wide_mget_passes_a_crowd_of_unread_ones(tmp_path, identity):
+    misses = [b"held:none:%d" % number for number in range(250)]
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=2)
+        cache.refill()
+        bystander, *crowd = (stack.enter_context(Resp(cache.servers[0].port)) for _ in range(201))
+        for connection in crowd:
+            connection.send(wide_mget(Resp, 0))
+        until(lambda: cache.client.info("everything")["requests_deferred"])
+        # A pipeline of these would itself hold more than a client may without waiting.
+        for _ in range(50):
+            bystander.ask((encode(b"MGET", *misses), b"*250\r\n" + b"$-1\r\n" * 250))
+        assert cache.stalls_logged() == 0
 
 
 def test_consolidated_transactions_share_the_memory_of_all_lanes():

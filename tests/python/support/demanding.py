@@ -243,6 +243,10 @@ def pipelined_mgets(protocol, number):
     return [protocol.mget(*some(MEDIUM, (number + step) % len(MEDIUM), 8)) for step in range(50)]
 
 
+def wide_mget(protocol, number):
+    return [protocol.mget(*some(SHORT, number % len(SHORT), 250))]
+
+
 def misses(*_):
     """A connection from a pool has had other replies, which suggest that its next ones are short too."""
     return [(encode(b"GET", b"held:none:%d" % number), b"$-1\r\n") for number in range(8)]
@@ -340,6 +344,7 @@ DEMANDS = {
     "pipelined_hgets": Demand(24, lambda *_: [HGET] * 8, 8),
     "pipelined_scripts": Demand(24, scripts, 8),
     "mget_burst": Demand(50, mgets, 4),
+    "wide_mgets": Demand(200, wide_mget, 1, earlier=misses),
     "pop_burst": Demand(QUEUES, pops, 1, prepare=store_jobs),
     "whole_transactions": Demand(20, transaction, 4),
     "transaction_gets": Demand(200, lambda *_: in_transaction(*GET_AND_CHANGE), 1),

@@ -44,6 +44,8 @@ const FIRST_REPLY_BYTES: usize = 512;
 const SLOW_START_PLACES: u16 = 32;
 /// The least that is assumed for each value of an MGET, whose connection may have got only short replies so far.
 const VALUE_BYTES_MIN: usize = 32;
+/// An MGET of no more keys than this never holds more than `SHORT_BYTES` before it fetches a value.
+const FEW_PARTS_MAX: usize = SHORT_BYTES / UNASKED_BYTES_MIN;
 /// The amount of pending output at which a connection's commands pause; see `output_pause_bytes`.
 const OUTPUT_PAUSE_BYTES: Threshold = Threshold::new(1 << 20, 200);
 /// Replaces `OUTPUT_PAUSE_BYTES` while the client budget is tight.
@@ -164,6 +166,8 @@ pub struct Connection {
     calm_ticks: Option<u32>,
     /// The length of the last reply that came from another lane, or of a longer one that is expected.
     pub reply_bytes: usize,
+    /// The mean length of the values in its last MGET that had more than `FEW_PARTS_MAX` keys on several lanes.
+    part_bytes: usize,
     /// Bytes of large arguments and transactions that were sent to other lanes since the last time when no reply was owed.
     pub forwarded: usize,
     /// While replies are outstanding, a bit for each slot, modulo 64, that their commands may use. Reads of these slots
@@ -244,6 +248,7 @@ impl Connection {
             pipeline_bytes: UNASKED_BYTES_MAX,
             growing_window: u16::MAX,
             reply_bytes: FIRST_REPLY_BYTES,
+            part_bytes: usize::MAX,
             calm_ticks: None,
             forwarded: 0,
             busy_slots: 0,
@@ -709,6 +714,21 @@ impl Connection {
         let is_starting = self.growing_window < 2 * SLOW_START_PLACES;
         let value_bytes = if is_starting { UNASKED_BYTES_MIN } else { VALUE_BYTES_MIN };
         self.reply_bytes = self.reply_bytes.max(count * value_bytes);
+    }
+
+    /// Returns the memory that each key of its next MGET is expected to take. A longer value waits at its owner, where its
+    /// request takes about as much.
+    #[inline]
+    pub fn part_bytes(&self) -> usize {
+        self.part_bytes.min(UNASKED_BYTES_MIN)
+    }
+
+    /// Notes that an MGET has got so many values, of this length together.
+    #[inline]
+    pub fn note_parts(&mut self, count: usize, bytes: usize) {
+        if count > FEW_PARTS_MAX {
+            self.part_bytes = bytes / count;
+        }
     }
 
     /// Notes that a few replies have come from other lanes, the last of this length.

@@ -62,6 +62,9 @@ pub enum Reason {
     FreshReplica,
     /// CLIENT PAUSE holds its next command. `execute/pause.rs` unparks it, at the latest after the timeout of the pause.
     Pause,
+    /// Its next command is an MGET of many keys, and too many others are under way. `replies/wide_reads.rs` unparks it in its
+    /// turn. While none of them finishes, each tick unparks one connection.
+    WideReads,
     /// It is not read and fetches no long reply, because the client budget is spent. `memory/waiting.rs` unparks it when
     /// there is room, or when its turn for the overdraft has come.
     Budget,
@@ -93,6 +96,7 @@ impl Reasons {
         Reason::Messages,
         Reason::Primary,
         Reason::Pause,
+        Reason::WideReads,
         Reason::FreshReplica,
         Reason::Command,
         Reason::Replies,
@@ -105,6 +109,7 @@ impl Reasons {
         Reason::Messages,
         Reason::Primary,
         Reason::Pause,
+        Reason::WideReads,
         Reason::Budget,
         Reason::Command,
     ]);
@@ -175,6 +180,7 @@ pub enum Wait {
     Primary(PrimaryWait),
     FreshReplica(FreshnessWait),
     Pause,
+    WideRead { bytes: usize },
     Budget,
     MemoryCredit,
 }
@@ -190,6 +196,7 @@ impl Wait {
             Self::Primary(_) => Reason::Primary,
             Self::FreshReplica(_) => Reason::FreshReplica,
             Self::Pause => Reason::Pause,
+            Self::WideRead { .. } => Reason::WideReads,
             Self::Budget => Reason::Budget,
             Self::MemoryCredit => Reason::MemoryCredit,
         }
@@ -256,10 +263,17 @@ impl Parked {
         &mut self,
         reason: Reason,
         connections: &mut Connections,
-    ) -> Option<ConnectionId> {
-        let (id, _) = self.0[reason as usize].pop_front()?;
-        unpark(id, reason, connections);
-        Some(id)
+    ) -> Option<(ConnectionId, Wait)> {
+        self.0[reason as usize].pop_front().inspect(|(id, _)| unpark(*id, reason, connections))
+    }
+
+    /// Unparks the connection that has waited least.
+    pub fn unpark_last(
+        &mut self,
+        reason: Reason,
+        connections: &mut Connections,
+    ) -> Option<(ConnectionId, Wait)> {
+        self.0[reason as usize].pop_back().inspect(|(id, _)| unpark(*id, reason, connections))
     }
 
     /// Unparks the connections whose waits are over.

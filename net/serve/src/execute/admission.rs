@@ -11,7 +11,7 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
-use ringlane_command::{CommandError, Flags, Run};
+use ringlane_command::{CommandError, Flags, Merge, Run};
 use ringlane_io::listeners::PortKind;
 use ringlane_message::exec_options::{ExecOptions, user_for};
 
@@ -30,6 +30,7 @@ use crate::execute::role_check::check_role;
 use crate::execute::{cold, disk_checks, oversized, stale_reads};
 use crate::lane::state::LaneState;
 use crate::nodes::role::Role;
+use crate::replies::wide_reads;
 
 /// Runs a table of checks. Each row is `condition => check;`, and the first check that fails decides. The rows expand
 /// to straight-line code, so a row that does not apply costs only its condition.
@@ -96,6 +97,9 @@ pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
         !is_queued => keep_order(state, call);
         // `Reason::Messages`
         state.watchers.backpressure.is_on() => state.park_for_messages(call);
+        // `Reason::WideReads`
+        call.target == Target::Several && call.spec.merge == Merge::Ordered && !is_queued
+            => wide_reads::check(&mut state.clients, call);
         // Waits until the connection has moved to another lane.
         matches!(call.spec.run, Run::Serve(_)) && state.light_load.consolidates() => disperse(state, call);
     }

@@ -87,6 +87,11 @@ impl LaneState {
             }
             Kind::Replies { merge: Merger::Row(merge), replies, stretches, .. } => {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
+                if merge == Merge::Ordered
+                    && let Some(connection) = self.clients.connections.get(connection_of(gather.to))
+                {
+                    connection.note_parts(parts.len(), replies.len());
+                }
                 if merge == Merge::Pick {
                     let weights = key_counts(&self.cluster, &self.shared, parts.len());
                     shuffle(&mut parts, weights, &mut self.tasks.random);

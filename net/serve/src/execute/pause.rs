@@ -31,7 +31,7 @@ pub fn resume_slice(state: &mut LaneState) {
     for _ in 0..state.clients.unpaused.min(RESUMED_PER_SLICE) {
         let clients = &mut state.clients;
         clients.unpaused -= 1;
-        if let Some(id) = clients.parked.unpark_next(Reason::Pause, &mut clients.connections) {
+        if let Some((id, _)) = clients.parked.unpark_next(Reason::Pause, &mut clients.connections) {
             clients.resume.push(id);
             state.mark_ready(id);
         }

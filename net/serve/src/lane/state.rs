@@ -71,6 +71,7 @@ use crate::regions::state::LaneRegions;
 use crate::replies::deferred::Deferred;
 use crate::replies::offers::Offers;
 use crate::replies::returned::ReturnedTransactions;
+use crate::replies::wide_reads::WideReads;
 use crate::shared::lag::LaneLag;
 use crate::shared::pause::PauseMode;
 use crate::shared::state::Shared;
@@ -162,6 +163,7 @@ pub(crate) struct LaneClients {
     /// Memory of the connections' buffers.
     pub client_memory: ClientMemory,
     pub offers: Offers,
+    pub wide_reads: WideReads,
 }
 
 /// The requests and answers on their way between this lane and others.
@@ -381,6 +383,7 @@ impl LaneState {
                 intake: Intake::default(),
                 client_memory: ClientMemory::new(Arc::clone(shared.memory.client_budget())),
                 offers: Offers::default(),
+                wide_reads: WideReads::default(),
                 connections: Connections::default(),
                 parked: Parked::default(),
                 openings: Openings::default(),
@@ -623,7 +626,8 @@ impl LaneState {
 
     /// Unparks the connections that wait for this reason. Their commands run, and their sockets are read again.
     pub fn unpark_all(&mut self, reason: Reason) {
-        while let Some(id) = self.clients.parked.unpark_next(reason, &mut self.clients.connections)
+        while let Some((id, _)) =
+            self.clients.parked.unpark_next(reason, &mut self.clients.connections)
         {
             self.mark_ready(id);
             self.clients.resume.push(id);

@@ -45,7 +45,7 @@ pub fn tick(state: &mut LaneState) {
         config: LaneConfig { live, .. },
         exchange: LaneExchange { mailer, .. },
         cluster: LaneCluster { nodes, .. },
-        clients: LaneClients { client_memory, .. },
+        clients: LaneClients { client_memory, wide_reads, .. },
         watchers,
         shared,
         store,
@@ -61,6 +61,7 @@ pub fn tick(state: &mut LaneState) {
     let with_connections = lines.filter(|it| it.connections.load(Ordering::Relaxed) > 0).count();
     client_memory.tick();
     client_memory.allowances.share_room(with_connections);
+    wide_reads.set_budget(client_memory.budget().limit() / shared.lanes());
     if let Some(nodes) = nodes {
         nodes.all_links_mut().trim(bytes_of(Share::Links));
     }

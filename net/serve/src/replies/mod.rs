@@ -16,6 +16,7 @@
 //! | `forced.rs` | the memory of the reads that cannot wait there any longer |
 //! | `offers.rs`, `fetch.rs` | the offers for a lane's clients, and when the lane fetches them |
 //! | `returned.rs` | the transactions that wait at their client's lane instead |
+//! | `wide_reads.rs` | the MGETs of many keys that wait before they begin |
 //!
 //! `nodes/kept_replies.rs` keeps the long replies for other nodes whose requests have already run.
 
@@ -26,3 +27,4 @@ pub mod forced;
 pub mod offers;
 pub mod owner;
 pub mod returned;
+pub mod wide_reads;

@@ -51,6 +51,7 @@ use crate::offload::jobs::JOB_UNITS;
 use crate::pubsub::{backpressure, subscribing};
 use crate::regions::adapter as regions;
 use crate::regions::slice::STEP_US;
+use crate::replies::wide_reads::{self, ROOM_BYTES_MAX};
 use crate::replies::{fetch, owner};
 use crate::tracking::late_writes::{self, LATE_KEYS_MAX};
 use crate::wait::blocked::ENDED_PER_SLICE;
@@ -236,6 +237,8 @@ activities! {
             guest |lane| if lane.state.storage.disk.is_active() { disk::end_turn(&mut lane.state) };
         "client_budget" within ADMITTED_PER_TURN_MAX "connections", due |lane| waiting::is_due(&lane.state),
             slice |lane| waiting::end_turn(&mut lane.state), guest skip;
+        "wide_reads" within ROOM_BYTES_MAX "bytes of admitted reads", due |lane| wide_reads::is_due(&lane.state.clients),
+            slice |lane| wide_reads::end_turn(&mut lane.state);
         "shortcuts" within 1 "wake-up per HTTP thread",
             due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
         "connections" within CLOSED_PER_TURN "closing connections",
@@ -272,6 +275,7 @@ activities! {
                 lane.state.keep_clients_within_bound();
                 lane.state.disconnect_stalled_clients();
                 waiting::tick(&mut lane.state);
+                wide_reads::tick(&mut lane.state);
                 owner::tick(&mut lane.state);
                 false
             };

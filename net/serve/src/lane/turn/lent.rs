@@ -45,7 +45,7 @@ macro_rules! send_fields {
 const _: fn(&Lane) = |lane| {
     send_fields!(lane, Lane { guests, moves, listeners, peers, inbound, doorbell, inbox, clock, budget_us, catch_up, completions, arrivals, deferred, push_barrier, held_sends, batch, unfinished, tried, tls, translation, relays, rest, spare_memory, dials, couriers, link_sends, waiting_subscribers, withheld, withheld_long, released, store_is_due, due_tick_activities, next_tick_activity, next_upkeep, paused_listeners, shutdown, next_idle_check } except { state, ring });
     send_fields!(&lane.state, LaneState { lane, shared, store, config, exchange, cluster, storage, budget, metrics, light_load } except { clients, tasks, watchers });
-    send_fields!(&lane.state.clients, LaneClients { parked, logins, ready, dirty, closing, resume, leaving, pause, unpaused, openings, intake, client_memory, offers } except { connections });
+    send_fields!(&lane.state.clients, LaneClients { parked, logins, ready, dirty, closing, resume, leaving, pause, unpaused, openings, intake, client_memory, offers, wide_reads } except { connections });
     send_fields!(&lane.state.tasks, LaneTasks { deferred, returned_transactions, bulk_commands, split_transactions, script_queue, jobs, disk_jobs, random } except { locks, slot_access, coordinators, offloads, scripts });
     send_fields!(&lane.state.watchers, LaneWatchers { long_watches, blocked, key_watchers, watches, backpressure, late_writes } except { pubsub, monitors, tracking });
 };

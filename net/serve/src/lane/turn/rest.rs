@@ -181,6 +181,7 @@ impl Lane {
             && !state.budget.pacer.must_wait()
             && state.clients.ready.is_empty()
             && state.clients.parked.count(Reason::Budget) == 0
+            && state.clients.parked.count(Reason::WideReads) == 0
             && !state.storage.disk.is_loading()
             && !state.cluster.stream.has_checkpoints()
             && state.storage.caching.is_calm()

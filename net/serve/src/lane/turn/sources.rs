@@ -60,7 +60,7 @@ impl Lane {
         }
         self.state.send_waiting_orders();
         let state = &mut self.state;
-        while let Some(id) =
+        while let Some((id, _)) =
             state.clients.parked.unpark_next(Reason::MemoryCredit, &mut state.clients.connections)
         {
             state.clients.resume.push(id);
