@@ -87,15 +87,7 @@ impl LaneState {
             }
             Kind::Replies { merge: Merger::Row(merge), replies, stretches, .. } => {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
-                if merge == Merge::Ordered
-                    && let Some(connection) = self.clients.connections.get(connection_of(gather.to))
-                {
-                    connection.note_parts(parts.len(), replies.len());
-                }
-                if merge == Merge::Pick {
-                    let weights = key_counts(&self.cluster, &self.shared, parts.len());
-                    shuffle(&mut parts, weights, &mut self.tasks.random);
-                }
+                self.prepare_merge(merge, gather.to, &mut parts, replies.len());
                 if matches!(gather.to, Recipient::Round(_))
                     && let Some(greatest) = greatest_integer(&replies, &parts)
                 {
@@ -132,6 +124,19 @@ impl LaneState {
         let stretch = Stretch { from, to: out.mark() };
         self.fill(gather.to, &out, stretch);
         self.exchange.mailer.recycle_buffer(out);
+    }
+
+    /// Notes the length of an MGET's values, which have so many `bytes` together, or shuffles the parts of which one is picked.
+    #[inline]
+    fn prepare_merge(&mut self, merge: Merge, to: Recipient, parts: &mut [Stretch], bytes: usize) {
+        if merge == Merge::Ordered
+            && let Some(connection) = self.clients.connections.get(connection_of(to))
+        {
+            connection.note_parts(parts.len(), bytes);
+        } else if merge == Merge::Pick {
+            let weights = key_counts(&self.cluster, &self.shared, parts.len());
+            shuffle(parts, weights, &mut self.tasks.random);
+        }
     }
 
     /// Sends an internal command to all lanes that are primaries.
