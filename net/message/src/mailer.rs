@@ -489,9 +489,12 @@ impl Mailer {
         self.parcels.take().unwrap_or_default()
     }
 
-    /// Clears a parcel and returns it to the pool.
+    /// Clears a parcel and returns it to the pool, unless its request was deferred. Each of those gets a new parcel, so they
+    /// would fill the pools of all lanes just when memory is scarce.
     pub fn recycle(&mut self, parcel: Box<Parcel>) {
-        self.parcels.give(parcel);
+        if parcel.turn.is_none() {
+            self.parcels.give(parcel);
+        }
     }
 
     /// Returns an empty buffer, from the pool if possible.
@@ -637,4 +640,21 @@ fn fresh_buffer(pool: &mut Pool<ReplyBuffer>) -> ReplyBuffer {
         buffer.bytes.reserve(FIRST_BUFFER_BYTES);
         buffer
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parcel::SlotTurn;
+
+    #[test]
+    fn the_parcel_of_a_deferred_request_is_not_kept() {
+        for (turn, is_kept) in [(None, true), (Some(SlotTurn::Due), false)] {
+            let mut mailer = Mailer::new(LaneId(0), 1);
+            let mut parcel = mailer.fresh();
+            parcel.turn = turn;
+            mailer.recycle(parcel);
+            assert_eq!(mailer.pooled_bytes() > 0, is_kept);
+        }
+    }
 }

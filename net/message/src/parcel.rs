@@ -362,6 +362,7 @@ impl Parcel {
     pub fn of_one(request: Request, args: Args<'_>) -> Box<Self> {
         let mut parcel = Box::<Self>::default();
         parcel.required_acks = request.required_acks();
+        parcel.requests.reserve_exact(1);
         parcel.push(request.named(&args[0]), args.from(1), args.blobs());
         parcel
     }
