@@ -156,7 +156,13 @@ impl ClientBudget {
     /// Whether a client of some lane waits for memory.
     #[inline]
     pub fn is_awaited(&self) -> bool {
-        self.waiting_lanes.load(Ordering::Relaxed) > 0
+        self.waiting_lanes() > 0
+    }
+
+    /// Returns the number of lanes whose clients wait for memory.
+    #[inline]
+    pub fn waiting_lanes(&self) -> usize {
+        self.waiting_lanes.load(Ordering::Relaxed)
     }
 
     /// Records whether a lane has clients that wait.

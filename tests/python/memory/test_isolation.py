@@ -87,6 +87,7 @@ IN_CI = {
     "many_lanes-hgetall_burst-resp",
     "many_lanes-pipelined_hot-resp",
     "many_lanes-pipelined_mgets-resp",
+    "many_lanes-wide_mgets-resp",
     "many_lanes-unread_large-tls",
     "many_lanes-get_popular-memcached",
     "many_lanes-get_popular-http",
@@ -216,10 +217,21 @@ def test_a_full_cache_withstands(cache, place, demand, transport, identity):
         assert cold.stats(cache.client)["cold_hits"] > 0
 
 
-def test_a_wide_mget_passes_a_crowd_of_unread_ones(tmp_path, identity):
-    misses = [b"held:none:%d" % number for number in range(250)]
+@pytest.mark.parametrize(
+    ("lane_count", "value"),
+    [
+        pytest.param(2, None, id="misses"),
+        pytest.param(2, NOTE[:400], id="short_values"),
+        pytest.param(16, NOTE[:400], id="many_lanes", marks=pytest.mark.long),
+    ],
+)
+def test_a_wide_mget_passes_a_crowd_of_unread_ones(tmp_path, identity, lane_count, value):
+    keys = [b"held:wide:%d" % number for number in range(250)]
+    reply = encode(*[value] * len(keys)) if value else b"*250\r\n" + b"$-1\r\n" * 250
     with contextlib.ExitStack() as stack:
-        cache = Cache(stack, tmp_path, identity, lanes=2)
+        cache = Cache(stack, tmp_path, identity, lanes=lane_count)
+        if value:
+            cache.client.mset(dict.fromkeys(keys, value))
         cache.refill()
         bystander, *crowd = (stack.enter_context(Resp(cache.servers[0].port)) for _ in range(201))
         for connection in crowd:
@@ -227,7 +239,7 @@ def test_a_wide_mget_passes_a_crowd_of_unread_ones(tmp_path, identity):
         until(lambda: cache.client.info("everything")["requests_deferred"])
         # A pipeline of these would itself hold more than a client may without waiting.
         for _ in range(50):
-            bystander.ask((encode(b"MGET", *misses), b"*250\r\n" + b"$-1\r\n" * 250))
+            bystander.ask((encode(b"MGET", *keys), reply))
         assert cache.stalls_logged() == 0
 
 

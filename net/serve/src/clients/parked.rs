@@ -63,7 +63,7 @@ pub enum Reason {
     /// CLIENT PAUSE holds its next command. `execute/pause.rs` unparks it, at the latest after the timeout of the pause.
     Pause,
     /// Its next command is an MGET of many keys, and too many others are under way. `replies/wide_reads.rs` unparks it in its
-    /// turn. While none of them finishes, each tick unparks one connection.
+    /// turn. While none of them finishes, it unparks one connection at a time.
     WideReads,
     /// It is not read and fetches no long reply, because the client budget is spent. `memory/waiting.rs` unparks it when
     /// there is room, or when its turn for the overdraft has come.

@@ -4,17 +4,20 @@
 
 use ringlane_hooks::threshold::Threshold;
 use ringlane_io::ring::{ConnectionId, TICK_MS};
-use ringlane_memory::{SHORT_BYTES, SPARE_AFTER_MS};
+use ringlane_memory::{SHORT_BYTES, SPARE_AFTER_MS, STALL_MS_MAX};
 
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::parked::{Parked, Reason, Wait};
 use crate::execute::call::{Admission, Call, Stop};
 use crate::lane::state::{LaneClients, LaneState};
+use crate::replies::allowance::UNASKED_BYTES_MIN;
 
 /// An MGET that is expected to take more than this is a wide read.
 const NARROW_BYTES_MAX: Threshold = Threshold::new(SHORT_BYTES, 1);
 /// The most room that a lane has for wide reads.
 pub const ROOM_BYTES_MAX: usize = 64 << 20;
+/// A stalled queue is emptied within so many ticks, unless that would take more than one connection for each.
+const DRAIN_TICKS: u64 = STALL_MS_MAX / TICK_MS;
 
 /// The wide reads of a lane that have been admitted, and whose replies are not complete.
 #[derive(Default)]
@@ -22,10 +25,14 @@ pub struct WideReads {
     admitted: Vec<Read>,
     /// The memory that they are expected to take.
     bytes: usize,
+    /// The part of `bytes` for the reads that are expected to fetch nothing, and so never wait for the budget.
+    prompt_bytes: usize,
     /// A further read is admitted while they take no more than this.
     room_bytes: usize,
-    /// For this long, connections have waited and no read has finished.
+    /// For this long, connections have waited and none has been admitted in its turn.
     stalled_ms: u64,
+    /// The most connections that have waited at a tick since the queue was last empty.
+    longest_queue: u64,
 }
 
 struct Read {
@@ -33,6 +40,7 @@ struct Read {
     /// The sequence number of its reply.
     sequence: u32,
     bytes: usize,
+    is_prompt: bool,
     has_seen_tick: bool,
 }
 
@@ -52,7 +60,12 @@ impl WideReads {
         if self.admitted.iter().rev().any(|it| (it.connection, it.sequence) == next) {
             return Ok(());
         }
-        if !self.has_room() || parked.count(Reason::WideReads) > 0 {
+        let may_begin = if is_prompt(connection) {
+            self.prompt_bytes <= self.room_bytes
+        } else {
+            self.has_room() && parked.count(Reason::WideReads) == 0
+        };
+        if !may_begin {
             parked.park(connection, Wait::WideRead { bytes });
             return Err(Stop::Parked);
         }
@@ -61,28 +74,44 @@ impl WideReads {
     }
 
     fn admit(&mut self, connection: &Connection, bytes: usize) {
+        let is_prompt = is_prompt(connection);
         let (connection, sequence) = (connection.id, connection.replies.next_place());
-        self.admitted.push(Read { connection, sequence, bytes, has_seen_tick: false });
+        self.admitted.push(Read { connection, sequence, bytes, is_prompt, has_seen_tick: false });
         self.bytes += bytes;
+        self.prompt_bytes += if is_prompt { bytes } else { 0 };
     }
 
-    /// Returns whether it has forgotten any read.
-    fn forget_if(&mut self, is_over: impl FnMut(&mut Read) -> bool) -> bool {
-        let bytes: usize = self.admitted.extract_if(.., is_over).map(|it| it.bytes).sum();
-        self.bytes -= bytes;
-        bytes > 0
+    fn forget_if(&mut self, is_over: impl FnMut(&mut Read) -> bool) {
+        for read in self.admitted.extract_if(.., is_over) {
+            self.bytes -= read.bytes;
+            self.prompt_bytes -= if read.is_prompt { read.bytes } else { 0 };
+        }
     }
 
     fn forget_finished(&mut self, connections: &mut Connections) {
-        let has_progressed = self.forget_if(|read| {
+        self.forget_if(|read| {
             connections.get(read.connection).is_none_or(|it| {
                 let has_begun = it.replies.next_place() != read.sequence;
                 it.phase == Phase::Closing || (has_begun && !it.replies.is_owed(read.sequence))
             })
         });
-        if has_progressed {
-            self.stalled_ms = 0;
+    }
+
+    /// Counts a tick, and returns whether the queue has stood still for so long that a connection passes. The lanes that wait
+    /// for the budget share one overdraft, so a short queue moves that many times as slowly without being stalled.
+    fn is_overdue(&mut self, queue: usize, waiting_lanes: usize) -> bool {
+        if queue == 0 {
+            (self.stalled_ms, self.longest_queue) = (0, 0);
+            return false;
         }
+        self.stalled_ms += TICK_MS;
+        self.longest_queue = self.longest_queue.max(queue as u64);
+        let ticks = (DRAIN_TICKS / self.longest_queue).min(waiting_lanes as u64).max(1);
+        let is_overdue = self.stalled_ms >= SPARE_AFTER_MS + ticks * TICK_MS;
+        if is_overdue {
+            self.stalled_ms = SPARE_AFTER_MS;
+        }
+        is_overdue
     }
 
     /// From its second tick on, a read counts only while it fetches parts, or waits for the budget to do so. A locked slot, a
@@ -95,6 +124,11 @@ impl WideReads {
                 })
         });
     }
+}
+
+/// Whether the values of a connection's next MGET will probably fit into any allowance.
+fn is_prompt(connection: &Connection) -> bool {
+    connection.part_bytes() < UNASKED_BYTES_MIN
 }
 
 /// Decides whether an MGET of keys on several lanes begins now.
@@ -121,20 +155,20 @@ pub fn end_turn(state: &mut LaneState) {
         wide_reads.forget_finished(connections);
     }
     while is_due(&state.clients) {
-        let LaneClients { connections, parked, .. } = &mut state.clients;
+        let LaneClients { connections, parked, wide_reads, .. } = &mut state.clients;
+        wide_reads.stalled_ms = 0;
         let first = parked.unpark_next(Reason::WideReads, connections);
         resume(state, first);
     }
 }
 
-/// While the admitted reads are stalled, each tick admits the connection that has waited least. The others have probably
-/// come with the stalled ones.
+/// While the queue stands still, admits the connection that has waited least. The others have probably come with the stalled
+/// reads.
 pub fn tick(state: &mut LaneState) {
-    let LaneClients { connections, parked, wide_reads, .. } = &mut state.clients;
+    let LaneClients { connections, parked, wide_reads, client_memory, .. } = &mut state.clients;
     wide_reads.forget_stuck(connections, state.store.now().steady.0);
-    let is_awaited = parked.count(Reason::WideReads) > 0;
-    wide_reads.stalled_ms = if is_awaited { wide_reads.stalled_ms + TICK_MS } else { 0 };
-    if wide_reads.stalled_ms > SPARE_AFTER_MS {
+    let waiting_lanes = client_memory.budget().waiting_lanes();
+    if wide_reads.is_overdue(parked.count(Reason::WideReads), waiting_lanes) {
         let last = parked.unpark_last(Reason::WideReads, connections);
         resume(state, last);
     }
@@ -148,5 +182,24 @@ fn resume(state: &mut LaneState, unparked: Option<(ConnectionId, Wait)>) {
         state.clients.wide_reads.admit(connection, bytes);
         state.clients.resume.push(id);
         state.mark_ready(id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_queue_is_emptied_in_a_bounded_time_however_many_lanes_wait() {
+        for (length, lanes, expected_ms) in
+            [(1, 0, 250), (1, 16, 1000), (12, 16, 9800), (195, 9, 9950), (1000, 64, 50_200)]
+        {
+            let (mut reads, mut queue, mut waited_ms) = (WideReads::default(), length, 0);
+            while queue > 0 {
+                queue -= usize::from(reads.is_overdue(queue, lanes));
+                waited_ms += TICK_MS;
+            }
+            assert_eq!(waited_ms, expected_ms, "{length} connections, {lanes} lanes");
+        }
     }
 }
