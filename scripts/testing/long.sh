@@ -28,7 +28,6 @@ releases=(
     189f4fadb864362d8a2f4e7838a2e86de1daa46f
     62cc95d9c34a72b740199f0e89628c78604be4ff
     e4abf625c394b1d6c2aaddeaf155656c08cc1406
-    9ecd3dac3521d62fca71e36b9a4cf35f2a55f93d
 )
 
 # Prints the released commits and the newest tagged release, or nothing in a shallow clone.
