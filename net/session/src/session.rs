@@ -119,6 +119,9 @@ pub struct Session {
     pub blocked_command: Option<Box<BlockedCommand>>,
     /// The client has sent `REGION PULL`, which waits for changes of any key.
     pub has_pulled: bool,
+    /// The mean length of the values in the client's last MGET of many keys on several lanes, or `usize::MAX` before the
+    /// first. It is kept here so that it moves to another lane with the client.
+    pub mget_value_bytes: usize,
     /// The client is this server's own import, which may write while others may not.
     pub is_own_import: bool,
     /// Another node relays the client to this one. `relayed_session` lists the fields that came with it.
@@ -191,6 +194,7 @@ impl Session {
             users_version: 0,
             blocked_command: None,
             has_pulled: false,
+            mget_value_bytes: usize::MAX,
             is_own_import: false,
             is_relayed: false,
             uses_primary: false,

@@ -243,6 +243,33 @@ def test_a_wide_mget_passes_a_crowd_of_unread_ones(tmp_path, identity, lane_coun
         assert cache.stalls_logged() == 0
 
 
+def test_an_mget_of_short_values_passes_the_queue_after_its_connection_has_moved(tmp_path, identity):
+    exchange = encode(b"MGET", *(b"held:none:%d" % it for it in range(20))), b"*20\r\n" + b"$-1\r\n" * 20
+    with contextlib.ExitStack() as stack:
+        cache = Cache(stack, tmp_path, identity, lanes=2, consolidate_lanes="no")
+        cache.refill()
+        bystanders = [stack.enter_context(Resp(cache.servers[0].port)) for _ in range(8)]
+        for bystander in bystanders:
+            bystander.ask(exchange)
+        cache.client.config_set("consolidate-lanes", "yes")
+        until(lambda: len({client["lane"] for client in cache.client.client_list()}) == 1)
+        cache.client.config_set("consolidate-lanes", "no")
+        early, late = (
+            [stack.enter_context(Resp(cache.servers[0].port)) for _ in range(100)] for _ in range(2)
+        )
+        for connection in early:
+            connection.send(wide_mget(Resp, 0))
+        until(lambda: cache.client.info("everything")["requests_deferred"])
+        for bystander in bystanders:
+            bystander.send([exchange])
+        for connection in late:
+            connection.send(wide_mget(Resp, 0))
+        for bystander in bystanders:
+            bystander.expect(exchange[1])
+        # A stalled queue admits its latest connections first, so in that queue the bystanders would follow all late ones.
+        assert cache.client.info("commandstats")["cmdstat_mget"]["calls"] < len(late)
+
+
 def test_consolidated_transactions_share_the_memory_of_all_lanes():
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(Server(lanes=16, maxmemory="256mb", requirepass=PASSWORD))

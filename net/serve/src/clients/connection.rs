@@ -166,8 +166,6 @@ pub struct Connection {
     calm_ticks: Option<u32>,
     /// The length of the last reply that came from another lane, or of a longer one that is expected.
     pub reply_bytes: usize,
-    /// The mean length of the values in its last MGET that had more than `FEW_PARTS_MAX` keys on several lanes.
-    part_bytes: usize,
     /// Bytes of large arguments and transactions that were sent to other lanes since the last time when no reply was owed.
     pub forwarded: usize,
     /// While replies are outstanding, a bit for each slot, modulo 64, that their commands may use. Reads of these slots
@@ -248,7 +246,6 @@ impl Connection {
             pipeline_bytes: UNASKED_BYTES_MAX,
             growing_window: u16::MAX,
             reply_bytes: FIRST_REPLY_BYTES,
-            part_bytes: usize::MAX,
             calm_ticks: None,
             forwarded: 0,
             busy_slots: 0,
@@ -720,14 +717,14 @@ impl Connection {
     /// request takes about as much.
     #[inline]
     pub fn part_bytes(&self) -> usize {
-        self.part_bytes.min(UNASKED_BYTES_MIN)
+        self.session.mget_value_bytes.min(UNASKED_BYTES_MIN)
     }
 
     /// Notes that an MGET has got so many values, of this length together.
     #[inline]
     pub fn note_parts(&mut self, count: usize, bytes: usize) {
         if count > FEW_PARTS_MAX {
-            self.part_bytes = bytes / count;
+            self.session.mget_value_bytes = bytes / count;
         }
     }
 
