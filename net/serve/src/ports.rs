@@ -17,8 +17,10 @@ use crate::server::{PORTS, StartError};
 use crate::shared::inbox::{Message, TlsClient};
 use crate::shared::state::Shared;
 
-/// How often the system is asked for lane ports when other processes take them first.
+/// How often other lane ports are tried when some are in use.
 const LANE_PORTS_TRIES_MAX: usize = 32;
+/// By default, Linux gives outgoing connections only ports below this one.
+const UNASSIGNED_PORT_MIN: u16 = 61_000;
 
 /// The listeners of either the plain ports or the TLS ports. Each port has one for every address, or none if it is off.
 pub struct Ports {
@@ -156,13 +158,20 @@ impl Wanted<'_> {
                 Err(StartError::Listen { address, source, .. })
                     if source.kind() == io::ErrorKind::AddrInUse && !self.is_base_given =>
                 {
-                    info!("{address} is in use: the system chooses the lane ports instead");
-                    lanes = self.open_lane_ports(&main, None);
+                    info!("{address} is in use, so the lanes listen on other ports");
+                    lanes = self.open_lane_ports(&main, self.other_base());
                 }
                 Ok(_) | Err(_) => break,
             }
         }
         Ok(Ports { main, role: Vec::new(), memcached: Vec::new(), lanes: lanes? })
+    }
+
+    /// Returns the base for another try. A cluster node needs consecutive ports, which a busy machine lacks among those that
+    /// the system assigns, because outgoing connections take every second one.
+    fn other_base(&self) -> Option<u16> {
+        let highest = (PORTS - self.start.lanes) as u16;
+        self.start.cluster.as_ref().map(|_| fastrand::u16(UNASSIGNED_PORT_MIN..=highest))
     }
 
     /// The addresses of the lane ports: those of the main port, or the loopback addresses that stand for them.

@@ -262,7 +262,7 @@ settings! {
     Cores "cores" Lanes Start Cores, Fixed(AUTO),
         "Lists the CPUs to which the lanes are pinned, in order. `auto` pins them only if there is no CPU quota and there are at least as many lanes as CPUs in the affinity mask";
     LanePortBase "lane-port-base" Lanes Start Integer { min: 0, max: 65535 }, Fixed("0"),
-        "Sets the port of the first lane, and the other lanes use the ports that follow. 0 starts at `port` + 1000, or lets the system choose if `port` is 0 or one of those ports is unavailable";
+        "Sets the port of the first lane, and the other lanes use the ports that follow. 0 starts at `port` + 1000, or chooses free ports if `port` is 0 or one of those ports is unavailable";
     HotCopies "hot-copies" Lanes Live Flag, Fixed("yes"),
         "Lets the reads of a frequently read string share lookups, or in the layout `spread` use short-lived copies on other lanes, so that one hot key does not overload its lane";
     ConsolidateLanes "consolidate-lanes" Lanes Live Flag, Fixed("yes"),

@@ -2,6 +2,8 @@
 
 import collections
 import contextlib
+import pathlib
+import socket
 import time
 
 import pytest
@@ -9,6 +11,7 @@ import redis
 
 from support.cluster import PATIENCE_SECONDS, until
 from support.deployment import Caller
+from support.namespace import Namespace
 from support.nodes import PASSWORD, Cluster, connect
 
 KEYS = [f"key:{number}" for number in range(300)]
@@ -167,3 +170,16 @@ def test_in_the_layout_single_both_kinds_of_client_count_each_subscriber_once(tm
         readers = callers(stack, replicas)
         assert [it("READONLY") for it in readers] == ["OK"] * 2
         assert sum(ask("PUBSUB NUMSUB news")[1] for ask in readers + callers(stack, primaries)) == 5
+
+
+def test_a_node_finds_consecutive_lane_ports_among_many_outgoing_connections(tmp_path):
+    """Linux gives the even ports of its range to outgoing connections, and the odd ones to listeners."""
+    with contextlib.closing(Namespace()) as namespace, namespace.entered(), contextlib.ExitStack() as stack:
+        pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("40000 40399")
+        cluster = stack.enter_context(Cluster(tmp_path, lanes=4))
+        port = cluster.ports[0]
+        for taken in (port + 1000, *range(40000, 40400, 2)):
+            stack.enter_context(socket.socket()).bind(("127.0.0.1", taken))
+        cluster.start(port)
+        first, *_ = ports = cluster.servers[port].lane_ports
+        assert ports == list(range(first, first + 4))
