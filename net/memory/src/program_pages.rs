@@ -6,15 +6,33 @@ use std::ops::Range;
 
 use rustix::mm::{Advice, madvise};
 
+/// After a release, an access makes at most this much resident, or one page if pages are larger.
+const PIECE_BYTES: usize = 32 << 10;
+
 /// Unmaps the resident pages of the program's code and constants. Without `/proc` it does nothing.
 pub fn release() {
     let Ok(smaps) = std::fs::read("/proc/self/smaps") else { return };
     for range in unchanged_ranges(&String::from_utf8_lossy(&smaps), release as fn() as usize) {
+        split(&range);
         // SAFETY: the range is mapped from the program's file, cannot be written and has no changed page, so the next
         // access finds the same bytes. If the call fails, the pages merely stay resident.
         let _ = unsafe { madvise(range.start as *mut _, range.len(), Advice::LinuxDontNeed) };
     }
     tracing::debug!("gave back the resident pages of the program");
+}
+
+/// Splits a mapping into pieces, by giving every second one a different flag. The kernel maps a whole folio of the page cache
+/// at once, but only within one mapping. The folios of a newly written file are so large that nearly all pages would return.
+fn split(range: &Range<usize>) {
+    let piece = PIECE_BYTES.max(rustix::param::page_size());
+    // The first page stays in core dumps, because it identifies the program. By default they omit the other pages anyway.
+    let first = (range.start + 1).next_multiple_of(2 * piece);
+    for start in (first..range.end).step_by(2 * piece) {
+        // SAFETY: the flag affects only core dumps. If the call fails, more pages merely become resident.
+        let _ = unsafe {
+            madvise(start as *mut _, piece.min(range.end - start), Advice::LinuxDontDump)
+        };
+    }
 }
 
 /// One entry of `/proc/self/smaps`.
@@ -69,22 +87,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_released_page_is_not_resident_and_returns_unchanged() {
+    fn a_released_page_is_not_resident_and_returns_unchanged_with_few_neighbours() {
         // The kernel may map 2 MiB at once, so the page must be far from anything else that is read.
         static CONSTANT: [u8; 6 << 20] = [7; 6 << 20];
-        let byte = &raw const CONSTANT[3 << 20];
+        let (byte, page_bytes) = (&raw const CONSTANT[3 << 20], rustix::param::page_size());
         let pagemap = std::fs::File::open("/proc/self/pagemap").unwrap();
-        let is_resident = || {
-            let (mut entry, page) = ([0; 8], byte as usize / rustix::param::page_size());
-            pagemap.read_exact_at(&mut entry, 8 * page as u64).unwrap();
+        let is_resident = |address: usize| {
+            let mut entry = [0; 8];
+            pagemap.read_exact_at(&mut entry, 8 * (address / page_bytes) as u64).unwrap();
             u64::from_ne_bytes(entry) >> 63 == 1
         };
         for _ in 0..2 {
+            release();
+            assert!(!is_resident(byte as usize));
             // SAFETY: the pointer is that of a static.
             assert_eq!(unsafe { byte.read_volatile() }, 7);
-            assert!(is_resident());
-            release();
-            assert!(!is_resident());
+            assert!(is_resident(byte as usize));
+            let around = byte as usize - (1 << 20)..byte as usize + (1 << 20);
+            let pages = around.step_by(page_bytes).filter(|it| is_resident(*it)).count();
+            assert!(pages <= PIECE_BYTES.div_ceil(page_bytes), "{pages} pages are resident");
         }
     }
 
