@@ -19,8 +19,10 @@ use crate::shared::state::Shared;
 
 /// How often other lane ports are tried when some are in use.
 const LANE_PORTS_TRIES_MAX: usize = 32;
-/// By default, Linux gives outgoing connections only ports below this one.
-const UNASSIGNED_PORT_MIN: u16 = 61_000;
+/// Lower ports need a privilege.
+const PORT_MIN: usize = 1024;
+/// The least number of bases among which those tries choose.
+const BASES_MIN: usize = 256;
 
 /// The listeners of either the plain ports or the TLS ports. Each port has one for every address, or none if it is off.
 pub struct Ports {
@@ -151,27 +153,32 @@ impl Wanted<'_> {
     }
 
     fn add_lane_ports(&self, main: Vec<Listener>) -> Result<Ports, StartError> {
-        let mut lanes = self.open_lane_ports(&main, self.base);
-        for _ in 0..LANE_PORTS_TRIES_MAX {
-            match &lanes {
-                // The user did not choose these ports, and another server may have its main port among them.
-                Err(StartError::Listen { address, source, .. })
-                    if source.kind() == io::ErrorKind::AddrInUse && !self.is_base_given =>
-                {
-                    info!("{address} is in use, so the lanes listen on other ports");
-                    lanes = self.open_lane_ports(&main, self.other_base());
-                }
-                Ok(_) | Err(_) => break,
+        let lanes = match self.open_lane_ports(&main, self.base) {
+            // The user did not choose these ports, and another server may have its main port among them.
+            Err(error)
+                if !self.is_base_given
+                    && let Some(address) = address_in_use(&error) =>
+            {
+                info!("{address} is in use, so the lanes listen on other ports");
+                (0..LANE_PORTS_TRIES_MAX)
+                    .map(|_| self.open_lane_ports(&main, self.other_base()))
+                    .find(|opened| opened.as_ref().err().and_then(address_in_use).is_none())
+                    .unwrap_or(Err(error))
             }
-        }
+            opened => opened,
+        };
         Ok(Ports { main, role: Vec::new(), memcached: Vec::new(), lanes: lanes? })
     }
 
-    /// Returns the base for another try. A cluster node needs consecutive ports, which a busy machine lacks among those that
-    /// the system assigns, because outgoing connections take every second one.
+    /// Returns the base for another try. A cluster node needs consecutive ports, and outgoing connections take every second
+    /// ephemeral one, so it prefers those above or below that range.
     fn other_base(&self) -> Option<u16> {
-        let highest = (PORTS - self.start.lanes) as u16;
-        self.start.cluster.as_ref().map(|_| fastrand::u16(UNASSIGNED_PORT_MIN..=highest))
+        self.start.cluster.as_ref()?;
+        let ((first, last), lanes) = (ephemeral_ports()?, self.start.lanes);
+        let all = PORT_MIN..PORTS - lanes;
+        let outside = [last + 1..all.end, PORT_MIN..first.saturating_sub(lanes)];
+        let bases = outside.into_iter().find(|it| it.len() >= BASES_MIN).unwrap_or(all);
+        u16::try_from(fastrand::usize(bases)).ok()
     }
 
     /// The addresses of the lane ports: those of the main port, or the loopback addresses that stand for them.
@@ -224,6 +231,18 @@ impl Wanted<'_> {
         Listener::open(port_kind, address, self.start.tcp_backlog)
             .map_err(|source| StartError::Listen { setting, port_kind, address, source })
     }
+}
+
+fn address_in_use(error: &StartError) -> Option<SocketAddr> {
+    let StartError::Listen { address, source, .. } = error else { return None };
+    (source.kind() == io::ErrorKind::AddrInUse).then_some(*address)
+}
+
+/// Returns the first and the last of the ports that the system assigns.
+fn ephemeral_ports() -> Option<(usize, usize)> {
+    let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
+    let mut ports = text.split_ascii_whitespace().map(|it| it.parse().ok());
+    ports.next()?.zip(ports.next()?)
 }
 
 /// Opens a port at every address of the main port, unless it is off.

@@ -172,14 +172,16 @@ def test_in_the_layout_single_both_kinds_of_client_count_each_subscriber_once(tm
         assert sum(ask("PUBSUB NUMSUB news")[1] for ask in readers + callers(stack, primaries)) == 5
 
 
-def test_a_node_finds_consecutive_lane_ports_among_many_outgoing_connections(tmp_path):
+@pytest.mark.parametrize("ephemeral", [range(40000, 40400), range(65136, 65536)], ids=["middle", "end"])
+def test_a_node_finds_consecutive_lane_ports_among_many_outgoing_connections(tmp_path, ephemeral):
     """Linux gives the even ports of its range to outgoing connections, and the odd ones to listeners."""
     with contextlib.closing(Namespace()) as namespace, namespace.entered(), contextlib.ExitStack() as stack:
-        pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("40000 40399")
+        pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").write_text(f"{ephemeral[0]} {ephemeral[-1]}")
         cluster = stack.enter_context(Cluster(tmp_path, lanes=4))
         port = cluster.ports[0]
-        for taken in (port + 1000, *range(40000, 40400, 2)):
+        for taken in (port + 1000, *ephemeral[::2]):
             stack.enter_context(socket.socket()).bind(("127.0.0.1", taken))
         cluster.start(port)
         first, *_ = ports = cluster.servers[port].lane_ports
         assert ports == list(range(first, first + 4))
+        assert first > ephemeral[-1] or (ephemeral.stop == 65536 and ports[-1] < ephemeral[0])
