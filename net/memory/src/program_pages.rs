@@ -97,15 +97,17 @@ mod tests {
             pagemap.read_exact_at(&mut entry, 8 * (address / page_bytes) as u64).unwrap();
             u64::from_ne_bytes(entry) >> 63 == 1
         };
-        for _ in 0..2 {
-            release();
-            assert!(!is_resident(byte as usize));
+        let around = byte as usize - (1 << 20)..byte as usize + (1 << 20);
+        for was_released in [false, true] {
             // SAFETY: the pointer is that of a static.
             assert_eq!(unsafe { byte.read_volatile() }, 7);
             assert!(is_resident(byte as usize));
-            let around = byte as usize - (1 << 20)..byte as usize + (1 << 20);
-            let pages = around.step_by(page_bytes).filter(|it| is_resident(*it)).count();
-            assert!(pages <= PIECE_BYTES.div_ceil(page_bytes), "{pages} pages are resident");
+            if was_released {
+                let pages = around.clone().step_by(page_bytes).filter(|it| is_resident(*it));
+                assert!(pages.count() <= PIECE_BYTES.div_ceil(page_bytes));
+            }
+            release();
+            assert!(!is_resident(byte as usize));
         }
     }
 
