@@ -951,6 +951,11 @@ impl Lane {
             // The receive may have ended without this flag being set. Set it, so that receiving resumes after the next
             // batch.
             connection.parked.add(Reason::InputFull);
+            // Its commands may wait for a fetch, for which an unfinished send has made room. That send does not end
+            // while the client is blocked in its write.
+            if connection.offered.is_some() {
+                self.state.clients.offers.review(id);
+            }
             return;
         }
         connection.parked.remove(Reason::InputFull);

@@ -1,5 +1,6 @@
 //! This file fetches offered replies when their clients have room for them. A connection is looked at only when it gets an
-//! offer or a reply, when its output has been sent, or when its wait for an owner or for the client budget ends.
+//! offer or a reply, when its output has been sent, when its input is full, or when its wait for an owner or for the client
+//! budget ends.
 
 use ringlane_io::ring::ConnectionId;
 use ringlane_message::gather::Recipient;

@@ -13,6 +13,7 @@ use ringlane_memory::STALL_MS_MAX;
 use ringlane_memory::{Grant, Standing, controller};
 use ringlane_message::ask::Answer;
 use ringlane_message::exec_options::ExecOptions;
+use ringlane_message::lane_message::Offer;
 use ringlane_message::mailbox;
 use ringlane_message::mailer::MAILBOX_BLOCKS_MAX;
 use ringlane_message::parcel::{Parcel, Request, ReturnTo};
@@ -764,6 +765,44 @@ fn a_connection_that_waits_for_memory_is_read_again_when_some_comes_free() {
         }
         assert_eq!(pipeline.len() == 0, is_read);
     }
+}
+
+/// Answers a request of this lane with a string of this length.
+fn answer_with_string(bench: &mut Bench, return_to: ReturnTo, bytes: usize) {
+    let mut parcel = Box::<Parcel>::default();
+    parcel.replies.bytes.extend(format!("${bytes}\r\n{}\r\n", "x".repeat(bytes)).as_bytes());
+    parcel.answers.push((return_to, parcel.replies.whole()));
+    bench.post(LaneMessage::Answers(parcel));
+}
+
+/// The first reply keeps the second at its owner. The socket then takes most of the first, but its send never ends.
+#[test]
+fn a_client_that_writes_before_it_reads_is_read_while_a_reply_waits_at_its_owner() {
+    const REPLY_BYTES: usize = 2 << 20;
+    let mut bench = Bench::new(&[]);
+    let (id, mut client) = bench.connect();
+    let [first, ticket] = [0, 1].map(|start| {
+        client.write_all(format!("GETRANGE foo {start} -1\r\n").as_bytes()).expect("a socket");
+        bench.parcel_for_other().requests[0].return_to
+    });
+    answer_with_string(&mut bench, first, REPLY_BYTES);
+    let offer = Offer { owner: LaneId(1), ticket, bytes: REPLY_BYTES };
+    bench.post(LaneMessage::Offer(Box::new((ticket, offer))));
+    (0..10).for_each(|_| bench.turn());
+    assert!(bench.receive().is_none(), "the client has no room for the second reply");
+    while bench.lane.state.clients.connections.running(id).output_len() > REPLY_BYTES / 3 {
+        let _ = client.read(&mut [0; 4096]);
+        bench.turn();
+    }
+    let mut pipeline = b"PING\r\n".repeat(200_000);
+    for _ in 0..TURNS_MAX {
+        fill(&mut client, &mut pipeline);
+        bench.turn();
+        if matches!(bench.receive(), Some(LaneMessage::Fetch { .. })) {
+            answer_with_string(&mut bench, ticket, REPLY_BYTES);
+        }
+    }
+    assert_eq!(pipeline.len(), 0, "the client cannot finish its write");
 }
 
 #[test]
