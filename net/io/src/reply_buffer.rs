@@ -302,8 +302,24 @@ impl ReplyBuffer {
         }
     }
 
+    /// Whether the large values of both buffers hold the same bytes, however those are split among them.
     pub fn has_same_blobs(&self, other: &Self) -> bool {
-        self.blobs == other.blobs
+        let mut others = other.blobs.iter().map(|(_, blob)| &blob[..]);
+        let mut theirs: &[u8] = &[];
+        for mut own in self.blobs.iter().map(|(_, blob)| &blob[..]) {
+            while !own.is_empty() {
+                if theirs.is_empty() {
+                    let Some(next) = others.next() else { return false };
+                    theirs = next;
+                }
+                let length = own.len().min(theirs.len());
+                if own[..length] != theirs[..length] {
+                    return false;
+                }
+                (own, theirs) = (&own[length..], &theirs[length..]);
+            }
+        }
+        self.blob_bytes == other.blob_bytes
     }
 
     /// Fills `pieces` with the I/O vectors for the bytes from `skip` on: at most `pieces_max` vectors, with at most

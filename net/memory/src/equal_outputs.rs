@@ -90,6 +90,8 @@ impl EqualOutputs {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_io::reply_buffer::PIECE_BYTES;
+
     use super::*;
     use Sharing::{Original, Reference, Unshared};
 
@@ -115,6 +117,29 @@ mod tests {
             expected.freeze();
             assert!(it.has_same_blobs(&expected) && it.len() == expected.len());
             kept.push(it);
+        }
+    }
+
+    /// A helper thread splits its reply into pieces, and a lane does not. Either may run the same read.
+    #[test]
+    fn outputs_are_compared_by_their_bytes_however_they_are_split() {
+        const LENGTH: usize = 3 * PIECE_BYTES + 100;
+        let outputs = EqualOutputs::default();
+        outputs.expect(output(1, LENGTH).len());
+        for (piece_bytes, changed, sharing) in [
+            (usize::MAX, None, Original),
+            (PIECE_BYTES, None, Reference),
+            (PIECE_BYTES, Some(LENGTH), Original),
+            (usize::MAX, Some(LENGTH), Reference),
+            (usize::MAX, Some(PIECE_BYTES), Original),
+            (PIECE_BYTES, Some(PIECE_BYTES), Reference),
+        ] {
+            let mut it = output(1, LENGTH);
+            if let Some(at) = changed {
+                it.bytes[at] = 2;
+            }
+            it.cut_into_pieces(piece_bytes);
+            assert_eq!(outputs.share(&mut it), sharing, "{piece_bytes} and {changed:?}");
         }
     }
 
