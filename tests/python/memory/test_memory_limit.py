@@ -226,6 +226,27 @@ def test_every_scenario_keeps_the_limit(seed, tmp_path):
     play(scenario, tmp_path)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("layout", [None, "single"])
+def test_a_cache_that_one_client_has_filled_keeps_the_limit_when_many_follow(layout, tmp_path):
+    """Busy lanes need more memory than quiet ones, and under `noeviction` the keys give none back."""
+    features = {"has_journal": False, "compresses": False, "has_cold_file": False}
+    scenario = Scenario(
+        0, lanes=16, layout=layout, sizes="short", policy="noeviction", clients=64, **features
+    )
+    limit = scenario.limit
+    with contextlib.ExitStack() as stack:
+        trial = Trial(scenario, tmp_path, stack)
+        with Load([trial.primary()], 1, scenario.seed, scenario.sizes, 8 * limit) as load:
+            load.only_sets = True
+            load.write(limit)
+            assert load.errors["OOM"]
+        with Load(trial.servers, scenario.clients, scenario.seed, scenario.sizes, 8 * limit) as load:
+            load.write(limit)
+        trial.check_peaks("a load of many clients")
+        trial.check_errors(load, set())
+
+
 def fill(port, value_bytes, count):
     """Writes until keys are evicted or refused. The last keys, whose names it returns, are there."""
     with connect(port) as client:

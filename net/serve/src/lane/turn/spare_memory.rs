@@ -7,10 +7,14 @@
 //!
 //! A save fills that cache in all lanes at once, which would evict keys. Under `maxmemory`, a lane therefore empties it
 //! at each tick while it copies keys for the disk.
+//!
+//! Keys that cannot be evicted may have filled the cache while the lanes were quiet. If the process then exceeds
+//! `maxmemory`, busy lanes give back their spare memory at each tick too.
 
 use std::mem::MaybeUninit;
 
 use ringlane_base::Millis;
+use ringlane_memory::Standing;
 use ringlane_metrics::process::allocator;
 
 use super::Lane;
@@ -22,7 +26,7 @@ const QUIET_TURNS_MAX: u64 = 512;
 /// The amount of stack below the current frame that is kept for the calls that release the rest.
 const STACK_KEPT_BYTES: usize = 8 << 10;
 
-/// The steps by which a quiet lane frees memory, one in each slice. The allocator comes last, because the others return
+/// The steps by which a lane frees memory, one in each slice. The allocator comes last, because the others return
 /// memory to it.
 const STEPS: [fn(&mut Lane); 6] = [
     |lane| lane.ring.return_buffers(),
@@ -54,6 +58,11 @@ struct Activity {
 impl SpareMemory {
     pub(super) fn note_copy(&mut self) {
         self.has_copied = true;
+    }
+
+    /// Makes all steps due, however busy the lane is.
+    fn request_steps(&mut self) {
+        self.steps_left = STEPS.len();
     }
 
     /// The position in `STEPS` of the step that is due, if any.
@@ -92,6 +101,11 @@ impl Lane {
             && let Some(allocator) = allocator()
         {
             (allocator.flush_thread_cache)();
+        }
+        // The steps begin at the next tick, so that this one ends.
+        let memory = &state.shared.memory;
+        if step.is_none() && memory.is_full() && memory.account().standing() > Standing::Within {
+            self.spare_memory.request_steps();
         }
         step.inspect(|step| STEPS[*step](self)).is_some()
     }
