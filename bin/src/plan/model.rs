@@ -29,8 +29,8 @@ const MEASURED_PEERS: f64 = 2.0;
 const CROSSING_LANES: (usize, f64) = (8, 26.0);
 
 /// The CPU time of zstd for each value and for each of its plain bytes, and that of a read from a cold file.
-const COMPRESSION_NS: (f64, f64) = (350.0, 2.7);
-const DECOMPRESSION_NS: (f64, f64) = (430.0, 0.8);
+const COMPRESSION_NS: (f64, f64) = (1900.0, 3.0);
+const DECOMPRESSION_NS: (f64, f64) = (500.0, 0.9);
 const COLD_READ_NS: f64 = 35_000.0;
 
 #[derive(Debug)]

@@ -152,7 +152,7 @@ def test_compression_and_cold_files_save_nodes_and_cost_cpu():
         for it in ("", "--cold-size 1tb --cold-reads 0", "--cold-size 1tb --cold-reads 50", "--compression 4")
     ]
     # Of 9,000 reads and 3,000 stored copies a second.
-    added = [0, 0, 4500 * 35e-6, 9000 * 3630e-9 + 3000 * 11_150e-9]
+    added = [0, 0, 4500 * 35e-6, 9000 * 4100e-9 + 3000 * 13_900e-9]
     assert [it - cores[0] for it in cores] == pytest.approx(added)
 
 
