@@ -19,7 +19,7 @@ from support.cluster import PATIENCE_SECONDS, until
 from support.control_group import control_group, join
 from support.memory_load import MEGABYTE, SIZES, Load, encode
 from support.nodes import PASSWORD, Cluster, connect
-from support.server import Server, peak_bytes, resident_bytes
+from support.server import Server, peak_bytes, resident_bytes, stopped_thread
 from support.web import Web, bearer
 
 PEAK_MAX = 1.05
@@ -245,6 +245,24 @@ def test_a_cache_that_one_client_has_filled_keeps_the_limit_when_many_follow(lay
             load.write(limit)
         trial.check_peaks("a load of many clients")
         trial.check_errors(load, set())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("thread", ["memory", "disk"])
+def test_long_writes_keep_the_limit_after_a_thread_has_stalled(thread, tmp_path):
+    """Writes pile up meanwhile. Their copies for the journal, and the spills that they cause, must still fit."""
+    features = {"has_journal": True, "compresses": False, "has_cold_file": True}
+    scenario = Scenario(9, lanes=4, layout=None, sizes="long", policy="allkeys-lru", clients=64, **features)
+    with contextlib.ExitStack() as stack:
+        trial, limit = Trial(scenario, tmp_path, stack), scenario.limit
+        with Load(trial.servers, scenario.clients, scenario.seed, scenario.sizes, 8 * limit) as load:
+            load.only_sets = True
+            load.write(1.75 * limit)
+            for _ in range(20):
+                with stopped_thread(trial.servers[trial.primary()], thread):
+                    time.sleep(0.2)
+                load.write(limit / 8)
+            trial.check_peaks("the stalls")
 
 
 def fill(port, value_bytes, count):

@@ -1,5 +1,7 @@
 """Runs a real server for a test. It picks a free port and prints it, and is stopped by its process id."""
 
+import contextlib
+import ctypes
 import os
 import pathlib
 import re
@@ -129,3 +131,23 @@ def lanes(client):
 def ttls_since(seconds, began):
     """The TTLs that a key can report if it was given this many seconds after `began`, on the monotonic clock."""
     return range(seconds - int(time.monotonic() - began + 0.6), seconds + 1)
+
+
+@contextlib.contextmanager
+def stopped_thread(server, name):
+    """Stops one thread of a server, as a machine that is short of CPU time or memory may. A signal would stop all."""
+    seize, interrupt, detach, any_thread = 0x4206, 0x4207, 17, 0x40000000
+    tasks = pathlib.Path(f"/proc/{server.process.pid}/task")
+    [thread] = [int(it.name) for it in tasks.iterdir() if (it / "comm").read_text().strip() == name]
+
+    def trace(request):
+        if ctypes.CDLL(None, use_errno=True).ptrace(request, thread, None, None) != 0:
+            raise OSError(ctypes.get_errno(), f"cannot trace the thread {name}")
+
+    trace(seize)
+    trace(interrupt)
+    os.waitpid(thread, any_thread)
+    try:
+        yield
+    finally:
+        trace(detach)

@@ -277,7 +277,7 @@ pub fn position(state: &LaneState) -> Position {
 pub fn end_turn(state: &mut LaneState) {
     state.storage.disk.read_backlog(&state.shared.disk, state.store.now().steady);
     if !state.storage.disk.is_congested() {
-        state.unpark_all(Reason::Journal);
+        resume_writes(state);
     }
     if !state.storage.disk.answers_loading {
         state.unpark_all(Reason::Loading);
@@ -293,12 +293,31 @@ pub fn end_turn(state: &mut LaneState) {
     }
     disk.is_waiting = !disk.waits.is_empty()
         || disk.is_congested()
+        || state.clients.parked.count(Reason::Journal) > 0
         || disk.orders.stage != Stage::Serving
         || disk.orders.capture.copy.is_some()
         || (disk.orders.capture.records && state.cluster.stream.has_checkpoints());
     disk.is_active = disk.is_waiting || disk.orders.capture.records;
     if !disk.is_waiting {
         line(state).waits.store(false, Ordering::Relaxed);
+    }
+}
+
+/// Resumes as many writes as fit into the lane's part of the disk queue. The others follow in later turns, because the
+/// queue is checked only once in each, and the copies of all their values together could exceed `maxmemory`.
+#[inline]
+fn resume_writes(state: &mut LaneState) {
+    let is_copying = state.storage.disk.orders.capture.copy.is_some();
+    let mut bytes = 0;
+    while let Some((id, _)) =
+        state.clients.parked.unpark_next(Reason::Journal, &mut state.clients.connections)
+    {
+        bytes += state.clients.connections.get(id).map_or(0, |it| it.input.unexecuted_bytes());
+        state.mark_ready(id);
+        state.clients.resume.push(id);
+        if bytes >= state.shared.disk.backlog_bytes_max(is_copying) / state.shared.lanes() {
+            break;
+        }
     }
 }
 
