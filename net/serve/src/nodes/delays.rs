@@ -1,5 +1,5 @@
 //! This file decides which requests of peers wait because the replicas of their shard lag. They are taken off the link and
-//! held, so that the requests and replies behind them go on. These are the writes, and what must not overtake them.
+//! held, so that the requests and replies behind them go on. These are the writes, and what must keep its order with them.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +52,16 @@ impl Delays {
     #[inline]
     pub fn is_full(&self) -> bool {
         self.count >= DELAYED_MAX || self.bytes >= DELAYED_BYTES_MAX
+    }
+
+    /// Counts the clients whose requests in this parcel have to wait, so that their earlier reads in it wait too. Those would
+    /// otherwise run after the delayed requests if they had to be held.
+    pub fn note_clients(&mut self, from: LaneId, parcel: &Parcel) {
+        for request in &parcel.requests {
+            if self.applies_to_request(from, parcel, request) {
+                self.clients.insert((from, request.client));
+            }
+        }
     }
 
     /// Whether a request from this peer has to wait.

@@ -94,6 +94,10 @@ impl HeldWork {
         &self.delays
     }
 
+    pub fn delays_mut(&mut self) -> &mut Delays {
+        &mut self.delays
+    }
+
     pub fn patience(&self) -> &Patience {
         &self.patience
     }

@@ -149,6 +149,12 @@ impl Nodes {
         self.table.is_stale() || self.held.is_due() || self.silent_peers.is_due()
     }
 
+    /// Delays the writes of peers to these shards, as if their replicas lagged.
+    #[cfg(test)]
+    pub fn pretend_lag(&mut self, shards: ringlane_base::ShardSet) {
+        self.held.set_lagging(shards);
+    }
+
     /// Sets the time of this turn, and returns whether the lane is in doubt.
     #[inline]
     pub fn advance_to(&mut self, now: Millis) -> bool {

@@ -60,6 +60,7 @@ fn publish(state: &mut LaneState) {
 pub(super) fn delay(nodes: &mut Nodes, from: LaneId, message: LaneMessage) -> Option<LaneMessage> {
     match message {
         LaneMessage::Requests(mut parcel) => {
+            nodes.held.delays_mut().note_clients(from, &parcel);
             let mut requests = std::mem::take(&mut parcel.requests);
             requests.retain(|it| {
                 !nodes.held.delays().applies_to_request(from, &parcel, it)

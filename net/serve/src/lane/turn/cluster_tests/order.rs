@@ -78,6 +78,24 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
 }
 
 #[test]
+fn a_read_stays_ahead_of_a_write_that_waits_for_lagging_replicas_during_a_handover() {
+    let (mut nodes, key, shard) = replicated();
+    let (mut client, former) = (nodes.client(0), nodes.owner(&key));
+    nodes.change(shard, Step::Prefer(member(2, 1)));
+    nodes.publish();
+    nodes.run_until_idle();
+    let primary = nodes.nodes[1].lanes[former.lane.index()].state.cluster.nodes.as_mut();
+    primary.expect("it is in a cluster").pretend_lag([shard].into_iter().collect());
+    assert_eq!(nodes.ask(&mut client, &format!("GET {key}\nINCR {key}")), "");
+    while nodes.owner(&key) == former {
+        clock::pass(STILL);
+        nodes.decide();
+    }
+    nodes.run_until_idle();
+    assert_eq!(client.read_replies(), "$1 1 :2");
+}
+
+#[test]
 fn a_handover_waits_until_the_replicas_have_confirmed_a_read() {
     let (mut nodes, key, shard) = replicated();
     let mut client = nodes.client(1);
