@@ -182,7 +182,7 @@ fn keep(node: &dyn Node) {
         let grant = setting.filter(|_| allocator().is_some()).map_or(Grant::UNLIMITED, |setting| {
             let (lanes, is_full) = (memory.lanes.len(), memory.is_full());
             let is_small = limit > bytes(setting) || is_held_by_promise(memory, limit, resident);
-            let resident = resident + set_aside_bytes(memory);
+            let resident = resident + cold_reserve_bytes(memory);
             let measured = Measured { limit, resident, lanes, is_full, is_small };
             overdraft.grant(measured, clock::since_boot())
         });
@@ -244,7 +244,7 @@ fn measure(
         return 0;
     };
     let bytes_max = whole(memory, limit);
-    let resident_max = bytes_max.saturating_sub(set_aside_bytes(memory));
+    let resident_max = bytes_max.saturating_sub(cold_reserve_bytes(memory));
     let (resident, free) = find(memory, resident_max, disk.is_loading, reading);
     let resident = resident.saturating_sub(lent);
     let mut needed = resident.saturating_sub(free);
@@ -385,9 +385,9 @@ fn store_bytes(memory: &NodeMemory) -> usize {
     memory.lanes.iter().map(|line| line.store.load(Ordering::Relaxed)).sum()
 }
 
-/// The bytes that the stores have set aside for the buffers of cold files. Evictions allocate them without waiting, so
-/// they are no room for clients or for unused pages.
-fn set_aside_bytes(memory: &NodeMemory) -> usize {
+/// The bytes that the stores have reserved for the buffers of cold files. Evictions allocate them without waiting, so
+/// neither clients nor unused pages may take them.
+fn cold_reserve_bytes(memory: &NodeMemory) -> usize {
     memory.lanes.iter().map(|line| line.reserved.load(Ordering::Relaxed)).sum()
 }
 
