@@ -132,8 +132,10 @@ def test_memory_is_limited_across_threads(server, client):
     until(holds_much)
     assert [webs[index].ask("GET /cache/large").status for index in (0, 2, 3)] == [503] * 3
     upload.shutdown(socket.SHUT_RDWR)
-    until(lambda: client.info("everything")["http_held_bytes"] == 0)
-    assert [webs[index].ask("GET /cache/large").status for index in (0, 2, 3)] == [200] * 3
+    for index in (0, 2, 3):
+        # Only one reply fits, and its thread may free it after the client has received the last byte.
+        until(lambda: client.info("everything")["http_held_bytes"] == 0)
+        assert webs[index].ask("GET /cache/large").status == 200
 
 
 def test_all_threads_see_changed_settings_at_once_and_one_history(server, client):
